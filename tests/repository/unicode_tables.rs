@@ -1,4 +1,4 @@
-//! Checks that the tables in `src/core/api/quoting/unicode.rs` match the data of the crate `regex-syntax`. The program itself
+//! Checks that the tables in `src/core/api/encoding/quoting/unicode.rs` match the data of the crate `regex-syntax`. The program itself
 //! does not need this crate.
 
 use std::fmt::Write;
@@ -49,11 +49,14 @@ fn table(name: &str, class: &str) -> String {
 
 #[test]
 fn the_checked_in_tables_match_the_data_of_unicode() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/core/api/quoting/unicode.rs");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/core/api/encoding/quoting/unicode.rs");
     let made = HEADER.to_string() + &table("HIDDEN", HIDDEN) + &table("SPELLED_WITH_HIDDEN", SPELLED_WITH_HIDDEN);
     if std::env::var_os("RAFTKV_REGENERATE").is_some_and(|value| value == "1") {
         std::fs::write(&path, &made).unwrap();
     }
     let checked_in = std::fs::read_to_string(&path).unwrap();
-    assert!(made == checked_in, "the data have changed; the head of src/core/api/quoting/unicode.rs says what to run");
+    assert!(
+        made == checked_in,
+        "the data have changed; the head of src/core/api/encoding/quoting/unicode.rs says what to run"
+    );
 }

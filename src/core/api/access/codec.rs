@@ -19,7 +19,7 @@
 
 use super::limits::{QUOTAS_MAX, ROLE_RULES_MAX, ROLES_MAX, USER_ROLES_MAX, USER_TOKENS_MAX, USERS_MAX};
 use super::*;
-use crate::packing::{Pack, Unpacker};
+use crate::encoding::packing::{Pack, Unpacker};
 
 pub trait PackAccess: Pack + Sized {
     fn text(&mut self, text: &str) -> &mut Self {

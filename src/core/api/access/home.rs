@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::past::{PastAnswer, PastQuery};
-use crate::redis::Resume;
+use crate::history::past::{PastAnswer, PastQuery};
+use crate::requests::redis::Resume;
 use crate::{
     Action, ActionResult, Error, ErrorCode, Instruction, InstructionResult, KeyRange, Operation, Outcome, Request,
     RoutineCondition, ScanPage, SimpleAction, SimpleWrite, Transaction, WriteRun, check_key,

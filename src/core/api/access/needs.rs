@@ -9,7 +9,7 @@ use raftkv_base::LeaseId;
 
 use super::Permission::{self, Read, ReadWrite, Write};
 use super::{AccessChange, AccessQuery, Caller};
-use crate::past::PastQuery;
+use crate::history::past::PastQuery;
 use crate::protobuf::{LoggedCommand, NumberedOperation};
 use crate::{
     Action, Command, CommandKind, Expiry, Instruction, KeyRange, LeaseCommand, Lifetime, Operation, Request,

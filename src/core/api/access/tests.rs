@@ -7,7 +7,7 @@ use raftkv_base::limits::KEY_BYTES_MAX;
 use raftkv_base::{Random, Revision};
 
 use super::*;
-use crate::packing::Unpacker;
+use crate::encoding::packing::Unpacker;
 use crate::{
     Change, ChangePage, ErrorCode, Instruction, InstructionResult, KeyRange, Outcome, PageForm, Request, testing,
 };

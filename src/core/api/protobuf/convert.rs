@@ -17,7 +17,7 @@ use super::transactions::{
 };
 use super::{generated as proto, leases, members, routines, runs, slow, watches};
 use crate::access::{Credentials, Identity, Secret};
-use crate::redis::ScriptCall;
+use crate::requests::redis::ScriptCall;
 use crate::{
     Error, ErrorCode, IfNotLeading, ImageChunk, Leader, MemberRequest, Operation, Outcome, Reply, Request, SlowCommand,
     TraceCommand, WriteId, Written,

@@ -6,7 +6,7 @@ use raftkv_base::{Moment, Term};
 
 use super::generated as proto;
 use super::slow::nanos;
-use crate::fitness::{Fitness, FitnessReport, ProcessLoad};
+use crate::cluster::fitness::{Fitness, FitnessReport, ProcessLoad};
 
 /// The enclosing note carries `sent`.
 pub fn fitness_report_to_proto(report: &FitnessReport) -> proto::FitnessReport {

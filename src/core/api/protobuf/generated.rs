@@ -1889,7 +1889,7 @@ pub struct Incidents {
     #[prost(uint64, optional, tag = "8")]
     pub data_bytes_max: ::core::option::Option<u64>,
 }
-/// A request for a block of the history, or its answer. src/core/api/incident.rs describes the fields.
+/// A request for a block of the history, or its answer. src/core/api/monitoring/incident.rs describes the fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HistoryFetch {
     #[prost(uint64, tag = "1")]
@@ -1900,7 +1900,7 @@ pub struct HistoryFetch {
     #[prost(bytes = "bytes", optional, tag = "3")]
     pub block: ::core::option::Option<::prost::bytes::Bytes>,
 }
-/// The history that the sender holds, and its space. src/core/api/incident.rs describes the fields.
+/// The history that the sender holds, and its space. src/core/api/monitoring/incident.rs describes the fields.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HistoryReport {
     #[prost(uint64, tag = "1")]
@@ -1916,7 +1916,7 @@ pub struct HistoryReport {
     #[prost(uint64, tag = "6")]
     pub wanted_oldest: u64,
 }
-/// How well the sender could lead. src/core/api/fitness.rs describes the fields.
+/// How well the sender could lead. src/core/api/cluster/fitness.rs describes the fields.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FitnessReport {
     #[prost(uint64, optional, tag = "1")]
@@ -1942,7 +1942,7 @@ pub struct FitnessReport {
     #[prost(bool, tag = "11")]
     pub has_light_writers: bool,
 }
-/// An interval in which something took long. src/core/api/incident.rs describes the kinds and their figures.
+/// An interval in which something took long. src/core/api/monitoring/incident.rs describes the kinds and their figures.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Incident {
     #[prost(uint32, tag = "1")]

@@ -43,7 +43,7 @@
 //! 4. Add random values of it to `src/core/api/testing/`, or to `src/protocols/wire/testing.rs` for a message of peers. The tests of
 //!    the codec and the fuzz targets use these values.
 //! 5. Add a field of a frequent message to `fast/mod.rs` or `fast/`, too. The comparison with prost fails until then.
-//! 6. Give a new request its row in `src/core/api/description.rs`, and a new variant its view (`src/core/api/views.rs`).
+//! 6. Give a new request its row in `src/core/api/requests/description.rs`, and a new variant its view (`src/core/api/requests/views.rs`).
 //!
 //! Older versions may run in the same cluster, and as clients:
 //!

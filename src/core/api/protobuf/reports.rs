@@ -8,8 +8,8 @@ use super::convert::{instance_from_proto, instance_to_proto, node_id};
 use super::frame::BadFrame;
 use super::generated as proto;
 use crate::access::{Quota, QuotaInfo};
-use crate::health::{HealthReport, ProblemReport, Severity};
-use crate::release::{Compatibility, Release};
+use crate::cluster::release::{Compatibility, Release};
+use crate::monitoring::health::{HealthReport, ProblemReport, Severity};
 use crate::{
     ContinuousBackup, HandOver, HistoryLimitKind, HistoryRetention, HistorySize, Latency, Leader, OperationProgress,
     PeerStatus, Percentiles, PlacementStatus, QuorumFacts, QuotaSummary, Rejoin, Report, ScrubStatus, StageLatency,

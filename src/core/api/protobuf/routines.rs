@@ -1,4 +1,4 @@
-//! Routines and their results as bytes, inside frames and log entries. `crate::packing` describes the single values.
+//! Routines and their results as bytes, inside frames and log entries. `crate::encoding::packing` describes the single values.
 //!
 //! prost could not limit the elements of nested branches before it allocates them, so this codec is written by hand.
 //!
@@ -42,12 +42,12 @@ use raftkv_base::{LeaseId, NodeId, Revision};
 
 use super::fields::{Fields, Message};
 use crate::access::{PackAccess, UnpackAccess};
-use crate::decimal::Decimal;
-use crate::lease_list::LeasePage;
-use crate::packing::{Pack, Unpacker};
-use crate::past::{PastAnswer, PastQuery};
-use crate::redis::{Cursor, Resume};
-use crate::routine::{LISTED_LEASES_MAX, ListPart, Renewal};
+use crate::encoding::decimal::Decimal;
+use crate::encoding::packing::{Pack, Unpacker};
+use crate::history::past::{PastAnswer, PastQuery};
+use crate::keys::lease_list::LeasePage;
+use crate::requests::redis::{Cursor, Resume};
+use crate::requests::routine::{LISTED_LEASES_MAX, ListPart, Renewal};
 use crate::{
     Attribute, Comparison, Expiry, Instruction, InstructionFault, InstructionResult, Routine, RoutineCondition,
     RoutineResult, SimpleWrite,
@@ -346,7 +346,7 @@ impl ElementBudget {
             8 => InstructionResult::Leases(from.list(LISTED_LEASES_MAX, unpack_lease)?),
             9 if depth == 0 => InstructionResult::Access(from.report()?.into()),
             10 if depth == 0 => InstructionResult::Past(PastAnswer::unpack(from)?.into()),
-            11 if depth == 0 => InstructionResult::Survey(crate::survey::Survey::unpack(from)?.into()),
+            11 if depth == 0 => InstructionResult::Survey(crate::keys::survey::Survey::unpack(from)?.into()),
             12 if depth == 0 => InstructionResult::LeasePage(LeasePage::unpack(from)?.into()),
             _ => return None,
         })
@@ -400,7 +400,7 @@ fn unpack_attribute(from: &mut Unpacker<'_>) -> Option<Attribute> {
 mod tests {
     use super::*;
     use crate::KeyRange;
-    use crate::redis::ScriptCall;
+    use crate::requests::redis::ScriptCall;
     use crate::testing::from_hex;
 
     /// The golden directories hold the other instructions.
@@ -453,7 +453,7 @@ mod tests {
     fn the_call_of_a_script_keeps_its_bytes() {
         let call = ScriptCall {
             commands: vec![vec!["w".into()]],
-            form: crate::redis::ScriptForm::Transaction,
+            form: crate::requests::redis::ScriptForm::Transaction,
             watched: vec![("k".into(), Revision(5))],
             key_prefix: "b".into(),
             has_home: false,

@@ -6,7 +6,7 @@ use prost::Message;
 use super::fields::fields;
 use super::frame::BadFrame;
 use super::{convert, generated as proto};
-use crate::run::ROUTINE_RESULT_BYTES_MAX;
+use crate::requests::run::ROUTINE_RESULT_BYTES_MAX;
 use crate::{Error, Outcome, RunAdmission, WriteRun};
 
 pub fn run_to_proto(run: &WriteRun) -> proto::Run {

@@ -11,7 +11,9 @@ use super::frame::BadFrame;
 use super::generated as proto;
 use super::generated::peer_note::Note;
 use super::members::{profile_from_proto, profile_to_proto};
-use crate::incident::{HistoryCursor, HistoryReport, Incident, IncidentKind, PeerNote, SnapshotPhase, StorageCapacity};
+use crate::monitoring::incident::{
+    HistoryCursor, HistoryReport, Incident, IncidentKind, PeerNote, SnapshotPhase, StorageCapacity,
+};
 use crate::{Batch, Cause, ClientShare, PeakShare, SlowList, SlowRequest, Span, SpanKind, Timeline};
 
 pub(super) fn nanos(time: Duration) -> u64 {

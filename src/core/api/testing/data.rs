@@ -1,10 +1,10 @@
 //! Random scans, transactions, leases, polls and routines, with their results.
 
 use super::*;
-use crate::decimal::Decimal;
-use crate::lease_list::{LeasePage, ListedLease};
-use crate::redis::{Cursor, DATABASES, Resume, ScriptCall, ScriptForm};
-use crate::survey::{KeyGroup, Survey};
+use crate::encoding::decimal::Decimal;
+use crate::keys::lease_list::{LeasePage, ListedLease};
+use crate::keys::survey::{KeyGroup, Survey};
+use crate::requests::redis::{Cursor, DATABASES, Resume, ScriptCall, ScriptForm};
 use crate::{
     Attribute, Change, ChangePage, Expiry, Instruction, InstructionFault, InstructionResult, LeaseCommand, LeaseResult,
     Lifetime, RoutineCondition, RoutineResult, TimeLeft, Watch, WatchPoll,
@@ -193,7 +193,11 @@ pub fn instruction(random: &mut Random) -> Instruction {
                 KeepWriteOrder,
                 RemoveMarks(vec![id]),
                 RemoveAllMarks,
-                NoteRenewals(vec![crate::routine::Renewal { lease: id, ttl_ms: amount.unsigned_abs(), at_ms: !id.0 }]),
+                NoteRenewals(vec![crate::requests::routine::Renewal {
+                    lease: id,
+                    ttl_ms: amount.unsigned_abs(),
+                    at_ms: !id.0,
+                }]),
                 DeleteRange(range(random)),
                 Trim(revision(random)),
             ],

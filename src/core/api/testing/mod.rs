@@ -15,7 +15,7 @@ pub use self::access::*;
 pub use self::data::*;
 pub use self::past::*;
 use crate::access::Caller;
-use crate::health::{HealthReport, ProblemReport, Severity};
+use crate::monitoring::health::{HealthReport, ProblemReport, Severity};
 use crate::{
     Action, ActionResult, Command, CommandKind, Comparison, Condition, Envelope, Error, ErrorCode, Expected, Found,
     IfNotLeading, ImageChunk, KeyRange, Latency, Leader, MemberChange, MemberList, MemberRole, MemberStatus, Operation,
@@ -163,7 +163,8 @@ pub fn request(random: &mut Random) -> Request {
         26 => Request::Run(Box::new(run(random))),
         25 if random.below(4) == 0 => {
             let keys = vec![bytes(random, 1), bytes(random, 1)];
-            let part = crate::routine::ListPart { list: random.next(), number: 0, is_last: flag(random), keys };
+            let part =
+                crate::requests::routine::ListPart { list: random.next(), number: 0, is_last: flag(random), keys };
             crate::Instruction::DeleteList(Box::new(part)).into()
         }
         25 => instruction(random).into(),
@@ -357,7 +358,7 @@ fn storage(random: &mut Random) -> StoredData {
     made.history = maybe(random, |random| crate::HistorySize::new(number(random), number(random), number(random)));
     made.history_retention = maybe(random, history_retention);
     made.quotas = maybe(random, quota_summary);
-    made.compatibility = maybe(random, |random| crate::release::Compatibility {
+    made.compatibility = maybe(random, |random| crate::cluster::release::Compatibility {
         oldest_reader: release(random),
         holds: several(random, |random| (any_node(random), release(random))),
     });
@@ -405,8 +406,8 @@ fn history_retention(random: &mut Random) -> crate::HistoryRetention {
     }
 }
 
-pub fn release(random: &mut Random) -> crate::release::Release {
-    crate::release::Release::new(random.next() as u32, random.next() as u32, random.next() as u32)
+pub fn release(random: &mut Random) -> crate::cluster::release::Release {
+    crate::cluster::release::Release::new(random.next() as u32, random.next() as u32, random.next() as u32)
 }
 
 fn quota_summary(random: &mut Random) -> crate::QuotaSummary {

@@ -6,7 +6,7 @@ use raftkv_base::{ClusterId, Entry, EntryId, EntryKind, LeaseId, LogIndex, Rando
 
 use super::data::range;
 use super::{bytes, flag, maybe, number, one_of, revision, several, text};
-use crate::past::{
+use crate::history::past::{
     Author, DatedRevision, Difference, DifferencePage, KeyState, KeyVersion, PastAnswer, PastExpiry, PastQuery,
     VersionPage,
 };

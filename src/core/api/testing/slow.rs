@@ -5,8 +5,10 @@ use std::time::Duration;
 use raftkv_base::{LogIndex, Moment, Random, Revision, Term};
 
 use super::{any_node, bytes, flag, maybe, number, several, text};
-use crate::fitness::{Fitness, FitnessReport, ProcessLoad};
-use crate::incident::{HistoryCursor, HistoryReport, Incident, IncidentKind, PeerNote, SnapshotPhase, StorageCapacity};
+use crate::cluster::fitness::{Fitness, FitnessReport, ProcessLoad};
+use crate::monitoring::incident::{
+    HistoryCursor, HistoryReport, Incident, IncidentKind, PeerNote, SnapshotPhase, StorageCapacity,
+};
 use crate::{Batch, Cause, ClientShare, PeakShare, SlowList, SlowRequest, Span, SpanKind, Timeline};
 
 fn time(random: &mut Random) -> Duration {

@@ -265,13 +265,13 @@ fn each_request_needs_exactly_its_rights() {
         }
     }
     let (routine, changes) = (
-        include_str!("../../../../src/core/api/routine.rs"),
+        include_str!("../../../../src/core/api/requests/routine.rs"),
         include_str!("../../../../src/core/api/access/changes.rs"),
     );
     for (source, name) in [
-        (include_str!("../../../../src/core/api/request.rs"), "Request"),
-        (include_str!("../../../../src/core/api/transaction/mod.rs"), "Action"),
-        (include_str!("../../../../src/core/api/expiry.rs"), "LeaseCommand"),
+        (include_str!("../../../../src/core/api/requests/request.rs"), "Request"),
+        (include_str!("../../../../src/core/api/requests/transaction/mod.rs"), "Action"),
+        (include_str!("../../../../src/core/api/keys/expiry.rs"), "LeaseCommand"),
         (routine, "Instruction"),
         (routine, "RoutineCondition"),
         (changes, "AccessChange"),

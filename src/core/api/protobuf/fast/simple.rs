@@ -1,4 +1,4 @@
-//! Simple requests in frames and in log entries, read and written where their bytes lie. `crate::simple` describes them.
+//! Simple requests in frames and in log entries, read and written where their bytes lie. `crate::requests::simple` describes them.
 //!
 //! The rules of `fast/mod.rs` hold here too: the same bytes as prost, and `None` for every other form.
 
