@@ -26,7 +26,7 @@ pub struct TurnContext {
     /// The monotonic time. It stands still from one [`crate::Replica::begin_turn`] to the next.
     pub now: Moment,
     pub cluster: ClusterState,
-    /// Only `coordination` applies entries to this state.
+    /// Only `control_flow` applies entries to this state.
     pub state: StateMachine,
     pub time: ClusterTime,
 }

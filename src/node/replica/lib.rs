@@ -7,14 +7,13 @@
 //! A turn consists of [`Replica::begin_turn`], any number of events, and [`Replica::end_turn`]. `end_turn` proposes the
 //! collected writes, applies committed entries, and answers requests.
 //!
-//! The module `coordination` defines [`Replica`], orders the steps of a turn, and routes the requests. The logic is in
+//! The module `control_flow` defines [`Replica`], orders the steps of a turn, and routes the requests. The logic is in
 //! components with private fields. The components share one `TurnContext`, and a component that only reads gets no write access to it.
 //!
 //! | module | content |
 //! |---|---|
-//! | `coordination` | the [`Replica`]: its events, the steps of its turn, and its router |
+//! | `control_flow` | the [`Replica`]: its events, the steps of its turn, and its router |
 //! | `context` | the time of the turn, and the state that the components share: `cluster`, `state_machine` and `time` |
-//! | `route` | the route of each kind of request, and the decision which node serves it |
 //! | `effects`, `reply` | the output of a turn, and the addresses of replies; the texts of replies |
 //! | `cluster` | the Raft state, the peers, the leader and the feature level |
 //! | `state_machine` | the key-value state, and the applied index |
@@ -44,7 +43,7 @@ mod access;
 mod backups;
 mod cluster;
 mod context;
-mod coordination;
+mod control_flow;
 mod defragmenter;
 mod effects;
 mod forwarding;
@@ -63,7 +62,6 @@ mod notifications;
 mod placement;
 mod reads;
 mod reply;
-mod route;
 mod scripts;
 mod snapshots;
 mod state_machine;
@@ -78,7 +76,7 @@ mod writes;
 
 pub use access::AccessSettings;
 pub use cluster::wrong_cluster::PEERS_AWAITED;
-pub use coordination::{ApplyPolicy, Replica, ReplicaConfig, RequestLocation};
+pub use control_flow::{ApplyPolicy, Replica, ReplicaConfig, RequestLocation};
 pub use defragmenter::RETURN_DELAY;
 pub use effects::{Effects, Recipient};
 pub use login_demand::RootPassword;

@@ -14,8 +14,8 @@ use raftkv_interthread::events::{Origin, ReplyAddress, Requester, ToNet};
 use raftkv_kv::{CommandResult, View};
 
 use crate::access::AccessSettings;
+use crate::control_flow::route::MembersRoute;
 use crate::effects::{Effects, Recipient};
-use crate::route::MembersRoute;
 use crate::state_machine::StateMachine;
 
 /// The number of connections that the node remembers for the audit log.

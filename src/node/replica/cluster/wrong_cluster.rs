@@ -151,7 +151,7 @@ mod tests {
     use raftkv_raft::Recovered;
 
     use super::*;
-    use crate::coordination::Replica;
+    use crate::control_flow::Replica;
     use crate::testing::{Rig, config, members, node, put};
 
     /// A node that starts alone on an empty directory.

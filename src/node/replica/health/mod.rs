@@ -1,4 +1,4 @@
-//! The health of this node. `coordination::health` collects the problems of all components, and the crate `health` words them.
+//! The health of this node. `control_flow::health` collects the problems of all components, and the crate `health` words them.
 //!
 //! | file | content |
 //! |---|---|

@@ -48,7 +48,7 @@ use crate::cluster::availability::no_space_reply;
 use crate::cluster::levels::{level_in_log, why_below_level};
 use crate::cluster::{ClusterState, directory};
 use crate::context::TurnContext;
-use crate::coordination::ReplicaConfig;
+use crate::control_flow::ReplicaConfig;
 use crate::effects::{Effects, Recipient};
 use crate::members::change::{changed, note_moves, retire_removed};
 use crate::members::list::{StopWaiters, members_reply};

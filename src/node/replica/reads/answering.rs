@@ -7,7 +7,7 @@ use raftkv_kv::{LeaseEnds, View};
 
 use crate::cluster::ClusterState;
 use crate::cluster::levels::why_no_history;
-use crate::route::{ReadRoute, Route};
+use crate::control_flow::route::{ReadRoute, Route};
 use crate::state_machine::StateMachine;
 use crate::time::ClusterTime;
 use crate::time::keep_alives::KeepAlives;

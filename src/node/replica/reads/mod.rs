@@ -34,10 +34,10 @@ pub use self::queue::ConfirmedBy;
 use self::queue::{Batch, ConfirmationQueue};
 use crate::cluster::availability::why_term_uncommitted;
 use crate::context::TurnContext;
+use crate::control_flow::route::Route;
 use crate::effects::{Effects, Recipient};
 use crate::forwarding::Forwarder;
 use crate::reply;
-use crate::route::Route;
 use crate::time::keep_alives::KeepAlives;
 
 /// All reads that wait in this replica.

@@ -3,12 +3,12 @@
 use raftkv_api::Leader;
 use raftkv_base::Role;
 
-use crate::coordination::Replica;
+use crate::control_flow::Replica;
+use crate::control_flow::route::decision::Arrival;
 use crate::effects::{Effects, Recipient};
 use crate::forwarding::queue::{HeldForward, HeldRequest};
 use crate::notifications::notify_of_leader;
 use crate::reads::pacing::RoundPacer;
-use crate::route::decision::Arrival;
 use crate::writes::pacing::BatchPacer;
 
 impl Replica {

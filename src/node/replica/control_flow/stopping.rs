@@ -3,7 +3,7 @@
 use raftkv_api::ErrorCode;
 use raftkv_base::Moment;
 
-use crate::coordination::Replica;
+use crate::control_flow::Replica;
 use crate::effects::Effects;
 use crate::members::transfer::any_successor;
 use crate::watches::signal_watch_engines;

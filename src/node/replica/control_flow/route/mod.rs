@@ -1,7 +1,7 @@
 //! Describes each request for the router: its [`Route`] names the component that serves it. Pure.
 //!
 //! [`Route::of`] has no wildcard arm, so a new request fails to compile until it has a route. `decision` chooses the node for a
-//! route, and `coordination::router` moves the request there.
+//! route, and `control_flow::router` moves the request there.
 
 pub(crate) mod decision;
 #[cfg(test)]

@@ -14,7 +14,7 @@ use raftkv_kv::{LoadedState, SnapshotAbout};
 use raftkv_raft::{Body, DiskEvent, Input, StateDigest};
 
 use crate::cluster::wrong_cluster::{on_other_cluster, on_protected_cluster};
-use crate::coordination::Replica;
+use crate::control_flow::Replica;
 use crate::effects::{Effects, Recipient};
 use crate::jobs::{EndedSnapshot, ReclaimEvent};
 use crate::members::on_removed;

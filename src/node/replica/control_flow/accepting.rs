@@ -5,10 +5,10 @@ use std::sync::Arc;
 use raftkv_api::{Answer, Error, Request};
 use raftkv_base::Step;
 
-use crate::coordination::Replica;
-use crate::coordination::renewing::KeepAliveStep;
+use crate::control_flow::Replica;
+use crate::control_flow::renewing::KeepAliveStep;
+use crate::control_flow::route::Route;
 use crate::effects::{Effects, Recipient};
-use crate::route::Route;
 use crate::writes::proposal::Proposal;
 
 impl Replica {

@@ -10,9 +10,9 @@ use raftkv_interthread::events::Origin;
 use raftkv_raft::Input;
 
 use crate::access::ArrivalRefusal;
-use crate::coordination::Replica;
+use crate::control_flow::Replica;
+use crate::control_flow::route::decision::{Arrival, Decision, RoutingFacts};
 use crate::effects::{Effects, Recipient};
-use crate::route::decision::{Arrival, Decision, RoutingFacts};
 
 impl Replica {
     /// Takes a request of this node's own client.

@@ -1,4 +1,4 @@
-//! Decides which node serves a request, and when. Pure: `coordination::router` carries the decision out.
+//! Decides which node serves a request, and when. Pure: `control_flow::router` carries the decision out.
 //!
 //! # A request of an own client
 //!
@@ -50,10 +50,10 @@ use raftkv_interthread::events::ReplyAddress;
 use crate::backups::why_no_stale_image;
 use crate::cluster::availability::{can_confirm_login, no_leader_reply, why_no_member};
 use crate::context::TurnContext;
+use crate::control_flow::route::{BackupRoute, MembersRoute, ReadRoute, Route};
 use crate::effects::Recipient;
 use crate::forwarding::Forwarder;
 use crate::reply;
-use crate::route::{BackupRoute, MembersRoute, ReadRoute, Route};
 use crate::snapshots::freeze::why_no_image;
 use crate::watches::refusal_of_poll;
 

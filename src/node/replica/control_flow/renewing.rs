@@ -15,7 +15,7 @@ use raftkv_base::guard::{Guard, holds};
 use raftkv_interthread::reads::of_refusal;
 
 use crate::context::TurnContext;
-use crate::coordination::Replica;
+use crate::control_flow::Replica;
 use crate::effects::{Effects, Recipient};
 use crate::time::keep_alives::timed_keys::timed_keys;
 use crate::time::keep_alives::{KeepAliveVerdict, KeepAlives};

@@ -5,7 +5,7 @@ use std::time::Duration;
 use raftkv_base::{EntryKind, Moment, Role};
 use raftkv_raft::Outputs;
 
-use crate::coordination::Replica;
+use crate::control_flow::Replica;
 use crate::effects::Effects;
 use crate::tick_plan::TickPlan;
 

@@ -9,7 +9,7 @@ use raftkv_interthread::status::NodeCondition;
 use crate::cluster::availability::{describe_missing_peers, explain_no_leader, is_stuck};
 use crate::cluster::directory::peer_with_data;
 use crate::cluster::levels::{add_level_notices, compatibility};
-use crate::coordination::Replica;
+use crate::control_flow::Replica;
 use crate::effects::{Effects, Recipient};
 use crate::health::problems::{add_member_problems, add_own_problems, is_intact, vote_problem};
 use crate::time::compaction::AutoCompactor;

@@ -1,4 +1,4 @@
-//! Coordinates the components of a node. Only this folder sees the fields of [`Replica`].
+//! Calls the components of a node, in the order of a turn. Only this folder sees the fields of [`Replica`].
 //!
 //! | file | content |
 //! |---|---|
@@ -8,6 +8,7 @@
 //! | `applying` | applies the committed entries |
 //! | `schedule` | when the next turn must follow |
 //! | `health` | the list of problems, and the reports for the operator |
+//! | `route/` | the route of each kind of request, and the decision which node serves it |
 //! | `router` | carries out the decision where a request goes |
 //! | `accepting` | passes a request that this node serves to its component |
 //! | `serving` | serves the requests whose answers need several components |
@@ -21,6 +22,7 @@ mod events;
 mod health;
 mod leader_change;
 mod renewing;
+pub(crate) mod route;
 mod router;
 mod schedule;
 mod serving;
@@ -44,7 +46,7 @@ use crate::access::{AccessControl, AccessSettings};
 use crate::cluster::ClusterState;
 use crate::cluster::directory::OwnDirectory;
 use crate::context::TurnContext;
-use crate::coordination::health::KnownProblems;
+use crate::control_flow::health::KnownProblems;
 use crate::defragmenter::Defragmenter;
 use crate::effects::Recipient;
 use crate::forwarding::Forwarder;

@@ -8,7 +8,7 @@ use raftkv_kv::Store;
 use raftkv_kv::apply::{AppliedEntry, Results, begin_apply};
 
 use crate::access::auditing::AuditedCommands;
-use crate::coordination::Replica;
+use crate::control_flow::Replica;
 use crate::effects::Effects;
 use crate::limits::{APPLY_SLICE_BYTES, TURN_APPLIED_KEYS_MAX};
 use crate::notifications::{notify_of_entry, notify_of_gap};

@@ -7,13 +7,13 @@ use raftkv_api::{MemberChange, Outcome, RefusedChange, Request};
 use raftkv_base::NodeId;
 
 use crate::backups::{BackupStep, begin_image, read_log_page, warn_of_stale_image};
-use crate::coordination::Replica;
+use crate::control_flow::Replica;
+use crate::control_flow::route::{BackupRoute, MembersRoute, NodeRoute, Route, StatusRoute};
 use crate::effects::{Effects, Recipient};
 use crate::jobs::{ImageFormat, NodeRequest};
 use crate::members::list::{member_list, members_reply};
 use crate::members::transfer::choose_successor;
 use crate::reply;
-use crate::route::{BackupRoute, MembersRoute, NodeRoute, Route, StatusRoute};
 use crate::snapshots::freeze::{freeze_for_image, freeze_for_log};
 
 impl Replica {

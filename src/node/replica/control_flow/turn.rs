@@ -10,9 +10,9 @@ use raftkv_raft::Input;
 
 use crate::cluster::availability::no_space_reply;
 use crate::cluster::levels::maybe_raise_level;
-use crate::coordination::Replica;
-use crate::coordination::applying::ApplyPolicy;
-use crate::coordination::renewing::log_renewals;
+use crate::control_flow::Replica;
+use crate::control_flow::applying::ApplyPolicy;
+use crate::control_flow::renewing::log_renewals;
 use crate::effects::Effects;
 use crate::notifications::tick_subscribers;
 use crate::reply;
