@@ -3,9 +3,8 @@
 #[path = "../common/mod.rs"]
 mod common;
 mod embedded;
+mod images;
 mod interface;
 mod log;
 mod logins;
-mod raft;
 mod sleeping_flag;
-mod wal;

@@ -26,3 +26,9 @@ pub fn crate_folder(name: &str) -> PathBuf {
     let folder = crate_folders().into_iter().find(|folder| folder.ends_with(name));
     folder.unwrap_or_else(|| panic!("src has no crate {name}"))
 }
+
+/// The folder of a test program. A program that is named after a crate lies in that crate.
+pub fn program_folder(program: &str) -> PathBuf {
+    let folder = Path::new("tests").join(program);
+    if folder.exists() { folder } else { crate_folder(program).join("tests") }
+}

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use raftkv::guard;
 
-use crate::crates::crate_folder;
+use crate::crates::{crate_folder, program_folder};
 use crate::layers::files_below;
 
 const TABLE: &str = include_str!("../MUTANTS.md");
@@ -84,13 +84,11 @@ fn every_test_that_is_named_exists() {
             ["-p", package, "--lib", path] => {
                 (crate_folder(package.trim_start_matches("raftkv-")).display().to_string(), path)
             }
-            ["--test", program, path] => (format!("tests/{program}"), path),
+            ["--test", program, path] => (program_folder(program).display().to_string(), path),
             _ => panic!("{guard}: who is {caught_by:?}?"),
         };
         let (module, name) = path.rsplit_once("::").expect("each test is in a module");
-        let is_script = folder == "tests/library"
-            && module == "raft::scripts"
-            && Path::new("tests/scenarios/raft").join(format!("{name}.txt")).exists();
+        let is_script = module == "scripts" && Path::new(&format!("{folder}/scenarios/{name}.txt")).exists();
         let function = format!("fn {name}()");
         let is_function = module_source(&folder, module).is_some_and(|source| source.contains(&function));
         assert!(is_script || is_function, "{guard}: no {path} in {folder}");

@@ -36,7 +36,7 @@ fn the_map_names_only_existing_files_and_functions() {
 }
 
 fn read_file_of_raft_map(file: &str) -> String {
-    let folders = ["src/core/raft", "tests/scenarios/raft", "."];
+    let folders = ["src/core/raft", "src/core/raft/tests/scenarios", "."];
     let text = folders.iter().find_map(|folder| fs::read_to_string(Path::new(folder).join(file)).ok());
     text.unwrap_or_else(|| panic!("{file} is in none of {folders:?}"))
 }

@@ -6,6 +6,7 @@ use std::path::Path;
 use raftkv::guard;
 
 use crate::common::timeouts::WITH_DEFAULT_TIMEOUTS;
+use crate::crates::program_folder;
 use crate::manual::rows;
 
 /// The files below a folder of `tests` as `module::`, and their tests as `module::name`. It leaves out ignored tests.
@@ -27,7 +28,7 @@ fn names_in(folder: &Path, module: &str) -> Vec<String> {
 }
 
 fn tests_of(program: &str) -> Vec<String> {
-    names_in(&Path::new("tests").join(program), "")
+    names_in(&program_folder(program), "")
 }
 
 #[test]

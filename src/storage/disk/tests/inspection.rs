@@ -2,11 +2,11 @@
 
 use std::ops::ControlFlow;
 
-use raftkv::base::{EntryId, InstanceId, LogIndex, NodeId, Term};
-use raftkv::disk::{DataDir, Inspection, MemoryDisk, OpenError, OpenedLog, Scope, SegmentState, Wanted, inspect};
+use raftkv_base::{EntryId, InstanceId, LogIndex, NodeId, Term};
+use raftkv_disk::{DataDir, Inspection, MemoryDisk, OpenError, OpenedLog, Scope, SegmentState, Wanted, inspect};
 
-use crate::wal::machine::*;
-use crate::wal::support::{entry, hard_state, persist};
+use crate::machine::*;
+use crate::support::{entry, hard_state, persist};
 
 /// Inspects a disk, and checks that this changes nothing.
 fn look(disk: &MemoryDisk) -> Inspection {

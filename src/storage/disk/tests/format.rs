@@ -1,12 +1,12 @@
 //! A data directory gets its new format before the first entry that older versions can't read. Otherwise an
 //! older version would open the directory, and take that entry for damage.
 
-use raftkv::base::limits::{DATA_FORMAT_VERSION, DATA_FORMAT_VERSION_MIN, PEER_PROTOCOL_LEVEL};
-use raftkv::base::{Entry, EntryKind, InstanceId, LogIndex, NodeId, Random};
-use raftkv::disk::{DataDir, MemoryDisk, OpenedLog, Space, WalError, Wanted};
-use raftkv::raft::Persist;
+use raftkv_base::limits::{DATA_FORMAT_VERSION, DATA_FORMAT_VERSION_MIN, PEER_PROTOCOL_LEVEL};
+use raftkv_base::{Entry, EntryKind, InstanceId, LogIndex, NodeId, Random};
+use raftkv_disk::{DataDir, MemoryDisk, OpenedLog, Space, WalError, Wanted};
+use raftkv_raft::Persist;
 
-use crate::wal::support::*;
+use crate::support::*;
 
 fn open_directory(disk: &MemoryDisk) -> (DataDir, OpenedLog) {
     let wanted = Wanted { node: NodeId::new(1).unwrap(), cluster_name: "test".into() };

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use raftkv::base::{Entry, LogIndex};
-use raftkv::disk::{MemoryDisk, Offered, OpenError, OpenedLog};
+use raftkv_base::{Entry, LogIndex};
+use raftkv_disk::{MemoryDisk, Offered, OpenError, OpenedLog};
 
-use crate::wal::support::*;
+use crate::support::*;
 
 /// A directory in which everything was acknowledged.
 pub struct Truth {
@@ -156,7 +156,7 @@ impl Truth {
         again.repairer.clear_mark().unwrap();
         disk.crash();
         let intact = open(disk).unwrap_or_else(|error| panic!("{what}: refused after the mark was cleared: {error}"));
-        assert_eq!(intact.recovered.damage, raftkv::raft::LogDamage::default(), "{what}");
+        assert_eq!(intact.recovered.damage, raftkv_raft::LogDamage::default(), "{what}");
         let found = model_of(&intact);
         assert!(self.model.log.starts_with(&found.log), "{what}");
     }

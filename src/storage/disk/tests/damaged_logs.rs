@@ -1,9 +1,9 @@
 //! A part of the log is damaged or gone, and a snapshot replaces that part.
 
-use raftkv::base::LogIndex;
-use raftkv::disk::{DiskOperation, MemoryDisk, SnapshotStep};
+use raftkv_base::LogIndex;
+use raftkv_disk::{DiskOperation, MemoryDisk, SnapshotStep};
 
-use crate::wal::machine::*;
+use crate::machine::*;
 
 /// The log's last segment, and the location of its last block.
 fn last_block(disk: &MemoryDisk) -> (String, usize) {

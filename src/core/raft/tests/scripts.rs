@@ -1,4 +1,4 @@
-//! The list of the scripts in tests/scenarios/raft.
+//! The list of the scripts in `scenarios`.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::path::Path;
 use super::run_file;
 
 fn run(name: &str) {
-    run_file(&Path::new("tests/scenarios/raft").join(name));
+    run_file(&Path::new("tests/scenarios").join(name));
 }
 
 /// Creates one test for each script, and a test that the list has all scripts.
@@ -17,7 +17,7 @@ macro_rules! scripts {
         #[test]
         fn every_script_is_run() {
             let listed = BTreeSet::from([$(concat!(stringify!($name), ".txt").to_string()),*]);
-            let there = std::fs::read_dir("tests/scenarios/raft").unwrap();
+            let there = std::fs::read_dir("tests/scenarios").unwrap();
             let there = there.map(|file| file.unwrap().file_name().into_string().unwrap()).collect::<BTreeSet<_>>();
             assert_eq!(listed, there);
         }

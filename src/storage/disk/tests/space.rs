@@ -1,15 +1,15 @@
 //! The node notices a full disk before an append fails. It keeps running, and continues once there is space.
 
-use raftkv::base::limits::DISK_LOW_WATER_BYTES;
-use raftkv::disk::{MemoryDisk, OpenedLog, SegmentJob, Space, Wal, WalSettings};
-use raftkv::raft::Persist;
+use raftkv_base::limits::DISK_LOW_WATER_BYTES;
+use raftkv_disk::{MemoryDisk, OpenedLog, SegmentJob, Space, Wal, WalSettings};
+use raftkv_raft::Persist;
 
-use crate::wal::support::*;
+use crate::support::*;
 
 const SEGMENT: u64 = 64 * 1024;
 
 fn settings() -> WalSettings {
-    WalSettings { segment_bytes: SEGMENT, ..crate::wal::support::settings() }
+    WalSettings { segment_bytes: SEGMENT, ..crate::support::settings() }
 }
 
 fn open(disk: &MemoryDisk) -> OpenedLog {

@@ -1,11 +1,11 @@
 //! Every operation that can fail fails once, at every point. The wal then stays stopped, and the next
 //! start is intact.
 
-use raftkv::base::Random;
-use raftkv::disk::{DiskOperation, MemoryDisk, WalError};
-use raftkv::raft::MissingEntry;
+use raftkv_base::Random;
+use raftkv_disk::{DiskOperation, MemoryDisk, WalError};
+use raftkv_raft::MissingEntry;
 
-use crate::wal::support::*;
+use crate::support::*;
 
 /// Starts on a disk that has a log, and writes new terms, new entries and replaced entries over several segments.
 /// Returns the states that the next start may find. `None`: nothing failed.
@@ -75,9 +75,9 @@ fn a_read_that_fails_once_refuses_the_start_or_changes_nothing() {
         match open(&disk) {
             Ok(opened) => {
                 started += 1;
-                assert_eq!(opened.recovered.damage, raftkv::raft::LogDamage::default(), "read {nth}");
+                assert_eq!(opened.recovered.damage, raftkv_raft::LogDamage::default(), "read {nth}");
             }
-            Err(raftkv::disk::OpenError::Io(_)) => {}
+            Err(raftkv_disk::OpenError::Io(_)) => {}
             Err(other) => panic!("read {nth}: {other}"),
         }
         disk.kill();

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use raftkv::base::{ClusterId, EntryId, LogIndex, Members, Term};
-use raftkv::disk::{MemoryDisk, OpenError, Wal};
-use raftkv::raft::LogTail;
+use raftkv_base::{ClusterId, EntryId, LogIndex, Members, Term};
+use raftkv_disk::{MemoryDisk, OpenError, Wal};
+use raftkv_raft::LogTail;
 
-use crate::wal::machine::*;
-use crate::wal::support::CLUSTER;
+use crate::machine::*;
+use crate::support::CLUSTER;
 
 fn refusal(disk: &MemoryDisk) -> String {
     let damage = match Machine::start(disk).map(|_| ()).unwrap_err() {

@@ -2,12 +2,12 @@
 
 use std::io::ErrorKind;
 
-use raftkv::base::limits::SNAPSHOTS_MAX;
-use raftkv::base::{EntryId, LogIndex, Term};
-use raftkv::disk::{DiskOperation, IncomingStep, MemoryDisk, SnapshotStep, Wal, WalSettings, is_full};
+use raftkv_base::{EntryId, LogIndex, Term};
+use raftkv_disk::limits::SNAPSHOTS_MAX;
+use raftkv_disk::{DiskOperation, IncomingStep, MemoryDisk, SnapshotStep, Wal, WalSettings, is_full};
 
-use crate::wal::machine::*;
-use crate::wal::support::{entry, persist};
+use crate::machine::*;
+use crate::support::{entry, persist};
 
 const FIRST_SEGMENT: &str = "wal/0000000000000001.seg";
 

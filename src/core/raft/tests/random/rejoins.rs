@@ -5,10 +5,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use raftkv::base::{EntryKind, InstanceId, Member, Members, NodeId};
+use raftkv_base::{EntryKind, InstanceId, Member, Members, NodeId};
 
 use super::{Run, describe};
-use crate::raft::cluster::HEARTBEAT;
+use crate::cluster::HEARTBEAT;
 
 const CALM_HEARTBEATS_MAX: usize = 12;
 

@@ -1,18 +1,18 @@
 //! The node finds and reports damage to durable data, and never repairs it by forgetting. The tests
 //! cover small logs completely: every bit, every sector, every block at every other location.
 
-use raftkv::base::{ClusterId, LogIndex};
-use raftkv::disk::{MemoryDisk, OpenError, Wal};
+use raftkv_base::{ClusterId, LogIndex};
+use raftkv_disk::{MemoryDisk, OpenError, Wal};
 
-use crate::wal::support::*;
-use crate::wal::truth::*;
+use crate::support::*;
+use crate::truth::*;
 
 const FIRST: &str = "wal/0000000000000001.seg";
 const SECOND: &str = "wal/0000000000000002.seg";
 const SECTOR: usize = 512;
 const BLOCK: usize = 4096;
 
-fn damage_of(disk: &MemoryDisk) -> raftkv::disk::Damage {
+fn damage_of(disk: &MemoryDisk) -> raftkv_disk::Damage {
     let before: Vec<_> = disk.files().iter().map(|name| (name.clone(), disk.contents(name))).collect();
     match open(disk) {
         Err(OpenError::Damaged(damage)) => {

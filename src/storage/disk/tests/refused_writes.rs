@@ -4,13 +4,13 @@
 
 use std::io::ErrorKind;
 
-use raftkv::base::Random;
-use raftkv::disk::{
+use raftkv_base::Random;
+use raftkv_disk::{
     DiskOperation, MemoryDisk, Offered, OpenError, OpenedLog, Space, Wal, WalError, WalSettings, may_write_again,
 };
-use raftkv::raft::Persist;
+use raftkv_raft::Persist;
 
-use crate::wal::support::*;
+use crate::support::*;
 
 /// How many bytes are written before the disk refuses the rest: none, a part of a sector, sectors, blocks.
 const WRITTEN: [usize; 6] = [0, 300, 512, 1100, 4096, 5000];
@@ -34,7 +34,7 @@ fn check_every_end(disk: &MemoryDisk, model: &Model, batch: &[Persist], what: &s
         let ended = ended(disk, chance > 0, &mut Random::new(chance));
         let opened = open(&ended).unwrap_or_else(|error| panic!("{what}: the next start was refused: {error}"));
         assert!(possible.contains(&model_of(&opened)), "{what}: acknowledged data is missing, or other data is there");
-        assert_eq!(opened.recovered.damage, raftkv::raft::LogDamage::default(), "{what}: a torn write is not damage");
+        assert_eq!(opened.recovered.damage, raftkv_raft::LogDamage::default(), "{what}: a torn write is not damage");
     }
 }
 
@@ -238,7 +238,7 @@ fn a_repair_on_a_full_disk_continues_later_with_the_offered_entries() {
         opened.repairer.clear_mark().unwrap();
         disk.crash();
         let opened = open_intact(&disk);
-        assert_eq!(opened.recovered.damage, raftkv::raft::LogDamage::default());
+        assert_eq!(opened.recovered.damage, raftkv_raft::LogDamage::default());
         assert_eq!(model_of(&opened).log.len(), 3);
     }
     assert!(interrupted > 0);

@@ -1,7 +1,7 @@
 //! Entries, members, messages and the health of a node as short texts, for scripts and for failures.
 
-use raftkv::base::{Entry, EntryKind, LogIndex, Member, Members, Space};
-use raftkv::raft::{Absence, Body, EntryId, Health, Message};
+use raftkv_base::{Entry, EntryKind, LogIndex, Member, Members, Space};
+use raftkv_raft::{Absence, Body, EntryId, Health, Message};
 
 pub fn describe_entry(entry: &Entry) -> String {
     let content = match entry.kind {

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftkv::base::{
+use raftkv_base::{
     ClusterId, Entry, EntryKind, HardState, LogIndex, Member, Members, NodeId, PersistSeq, Random, Term,
 };
-use raftkv::disk::{MemoryDisk, OpenError, OpenedLog, Wal, WalError, WalSettings};
-use raftkv::raft::Persist;
+use raftkv_disk::{MemoryDisk, OpenError, OpenedLog, Wal, WalError, WalSettings};
+use raftkv_raft::Persist;
 
 pub const SEGMENT_BYTES: u64 = 16 * 1024;
 pub const CLUSTER: ClusterId = ClusterId(77);

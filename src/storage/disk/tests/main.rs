@@ -15,7 +15,6 @@
 //! | `damaged_logs` | damaged parts of the log that a snapshot replaces |
 //! | `scrub` | damage that is found while the node runs |
 //! | `format` | the format of the data directory |
-//! | `images` | backups, and the directories that are made from them |
 //! | `inspection` | what `raftkv inspect` says about a directory |
 
 mod damage;
@@ -23,7 +22,6 @@ mod damaged_logs;
 mod damaged_snapshots;
 mod faults;
 mod format;
-mod images;
 mod inspection;
 mod machine;
 mod power;

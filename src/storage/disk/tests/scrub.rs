@@ -3,11 +3,11 @@
 use std::io;
 use std::sync::{Arc, Mutex};
 
-use raftkv::base::LogIndex;
-use raftkv::disk::{Crash, Disk, DiskFile, Fate, MemoryDisk, Offered, OpenedLog, ScrubStep, Wal};
+use raftkv_base::LogIndex;
+use raftkv_disk::{Crash, Disk, DiskFile, Fate, MemoryDisk, Offered, OpenedLog, ScrubStep, Wal};
 
-use crate::wal::support::*;
-use crate::wal::truth::*;
+use crate::support::*;
+use crate::truth::*;
 
 const FIRST: &str = "wal/0000000000000001.seg";
 const SECOND: &str = "wal/0000000000000002.seg";
@@ -97,7 +97,7 @@ fn a_pass_reads_only_the_batches_that_were_durable_at_its_start_while_the_node_w
     let writing = std::thread::spawn(move || wal.persist(&[persist(None, vec![entry(4, 1, 5000)])]).map(|()| wal));
     held.wait_for_one();
     while !pass.step(&mut opened.repairer, 1).unwrap().is_finished {}
-    assert_eq!(opened.repairer.progress(), raftkv::disk::RepairProgress::default());
+    assert_eq!(opened.repairer.progress(), raftkv_disk::RepairProgress::default());
     drop(held);
     assert!(writing.join().unwrap().is_ok());
 }

@@ -15,12 +15,12 @@ mod rejoins;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use raftkv::base::limits::LEASE_DRIFT_PERCENT;
-use raftkv::base::{Entry, EntryKind, LogIndex, Member, Members, NodeId, Random};
-use raftkv::raft::{Input, LeaderLeaseConfig};
+use raftkv_base::limits::LEASE_DRIFT_PERCENT;
+use raftkv_base::{Entry, EntryKind, LogIndex, Member, Members, NodeId, Random};
+use raftkv_raft::{Input, LeaderLeaseConfig};
 
-use crate::raft::cluster::{Cluster, Disk, Settings, id, member};
-use crate::raft::describe::{describe_health, describe_log, describe_members};
+use crate::cluster::{Cluster, Disk, Settings, id, member};
+use crate::describe::{describe_health, describe_log, describe_members};
 
 const SEEDS: u64 = 400;
 const SEEDS_WITH_REJOINS: u64 = 60;

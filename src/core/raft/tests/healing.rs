@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use raftkv::base::{Entry, NodeId, Random};
-use raftkv::raft::{Body, Input, Message};
+use raftkv_base::{Entry, NodeId, Random};
+use raftkv_raft::{Body, Input, Message};
 
-use crate::raft::cluster::{Cluster, Settings, id};
+use crate::cluster::{Cluster, Settings, id};
 
 const SEEDS: u64 = 300;
 const STEP: Duration = Duration::from_millis(10);

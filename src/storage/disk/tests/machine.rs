@@ -2,21 +2,22 @@
 
 use std::sync::Arc;
 
-use raftkv::base::{Command, EntryId, InstanceId, LogIndex, Member, Members, NodeId, Operation, Term};
-use raftkv::disk::{
+use raftkv_api::{Command, Operation};
+use raftkv_base::{EntryId, InstanceId, LogIndex, Member, Members, NodeId, Term};
+use raftkv_disk::{
     DataDir, IncomingStep, MemoryDisk, OpenError, OpenedLog, Snapshot, SnapshotAbout, SnapshotJob, SnapshotStep,
     WalSettings, Wanted,
 };
-use raftkv::kv::Store;
-use raftkv::raft::{Install, Persist, SnapshotPart, SnapshotRead};
+use raftkv_kv::Store;
+use raftkv_raft::{Install, Persist, SnapshotPart, SnapshotRead};
 
-use crate::wal::support::{entry, hard_state, members_entry, persist};
+use super::support::{entry, hard_state, members_entry, persist};
 
 /// The offset of the first chunk in a snapshot file.
 pub const FIRST_CHUNK: usize = 2 * 4096;
 
 pub fn settings() -> WalSettings {
-    WalSettings { segment_bytes: 32 * 1024, ..crate::wal::support::settings() }
+    WalSettings { segment_bytes: 32 * 1024, ..super::support::settings() }
 }
 
 pub fn members() -> (LogIndex, Arc<Members>) {

@@ -20,16 +20,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftkv::base::limits::PROMISE_MAX;
-use raftkv::base::{
+use raftkv_base::limits::PROMISE_MAX;
+use raftkv_base::{
     ClusterId, Entry, EntryKind, HardState, InstanceId, LogIndex, Member, Members, Moment, NodeId, Role, Term,
 };
-use raftkv::raft::{
+use raftkv_raft::{
     Body, Config, DiskEvent, Fetch, Input, LeaderLeaseConfig, LogDamage, LogTail, Message, MissingEntry, Outputs,
     Persist, Raft, ReadId, Recovered, StateDigest,
 };
 
-use crate::raft::describe::{describe, describe_entry, describe_set};
+use crate::describe::{describe, describe_entry, describe_set};
 
 pub const ELECTION_TIMEOUT_MAX: Duration = Duration::from_millis(300);
 pub const HEARTBEAT: Duration = Duration::from_millis(50);

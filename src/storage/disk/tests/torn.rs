@@ -1,10 +1,10 @@
 //! An unfinished write never keeps a node from starting, and no part of it stays in the log.
 
-use raftkv::base::LogIndex;
-use raftkv::disk::{Crash, DiskOperation, Fate, MemoryDisk, Wal, WalSettings};
-use raftkv::raft::Persist;
+use raftkv_base::LogIndex;
+use raftkv_disk::{Crash, DiskOperation, Fate, MemoryDisk, Wal, WalSettings};
+use raftkv_raft::Persist;
 
-use crate::wal::support::*;
+use crate::support::*;
 
 const SECTOR: usize = 512;
 

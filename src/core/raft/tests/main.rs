@@ -1,9 +1,9 @@
 //! Tests of consensus by scripts and by random runs.
 //!
-//! Each file in tests/scenarios/raft is a script: commands, then `---`, then their expected output. The first command
-//! creates the cluster. `UPDATE_GOLDENFILES=1 cargo test --test library raft::scripts::` replaces the expected output
-//! with the current one. `RAFT_SCRIPT=FILE cargo test --test library raft:: -- --ignored` runs a script that is not in
-//! the list yet.
+//! Each file in `scenarios` is a script: commands, then `---`, then their expected output. The first command creates the
+//! cluster. `UPDATE_GOLDENFILES=1 cargo test -p raftkv-raft scripts::` replaces the expected output with the current one.
+//! `RAFT_SCRIPT=FILE cargo test -p raftkv-raft --test raft -- --ignored` runs a script that is not in the list yet. A relative
+//! FILE begins in the crate's folder.
 
 mod cluster;
 mod describe;
@@ -21,9 +21,9 @@ use std::time::Duration;
 use cluster::{Cluster, ELECTION_TIMEOUT_MAX, Settings, member};
 use describe::{describe, describe_health, describe_log, describe_members};
 use goldenscript::{ArgumentConsumer, Command, Context};
-use raftkv::base::limits::LEASE_DRIFT_PERCENT;
-use raftkv::base::{HardState, LogIndex, Member, Members, NodeId, Space, Term};
-use raftkv::raft::{DiskEvent, Input, LeaderLeaseConfig};
+use raftkv_base::limits::LEASE_DRIFT_PERCENT;
+use raftkv_base::{HardState, LogIndex, Member, Members, NodeId, Space, Term};
+use raftkv_raft::{DiskEvent, Input, LeaderLeaseConfig};
 
 type Answer<T> = Result<T, Box<dyn Error>>;
 

@@ -2,10 +2,10 @@
 //!
 //! Each fsync that makes data durable exists because of one of these tests.
 
-use raftkv::base::Random;
-use raftkv::disk::{Crash, Fate, MemoryDisk, OpenedLog};
+use raftkv_base::Random;
+use raftkv_disk::{Crash, Fate, MemoryDisk, OpenedLog};
 
-use crate::wal::support::*;
+use crate::support::*;
 
 #[derive(Clone, Copy, Debug)]
 enum End {
@@ -115,7 +115,7 @@ fn either_slot_alone_holds_an_acknowledged_term() {
 /// Mutant: recovery trusts the page cache.
 #[test]
 fn cached_data_of_a_failed_fsync_are_made_durable_before_they_are_trusted() {
-    use raftkv::disk::DiskOperation::Sync;
+    use raftkv_disk::DiskOperation::Sync;
     let disk = disk_with(1, 10);
     let mut opened = open_intact(&disk);
     disk.fail_nth(Sync, 1);
@@ -143,7 +143,7 @@ fn cached_data_of_a_failed_fsync_are_made_durable_before_they_are_trusted() {
 /// Mutant: recovery does not sync the log's folder.
 #[test]
 fn a_name_that_a_killed_process_left_is_made_durable_before_it_is_used() {
-    use raftkv::disk::DiskOperation::SyncDir;
+    use raftkv_disk::DiskOperation::SyncDir;
     let disk = disk_with(3, 600);
     let mut job = open_intact(&disk).wal.wants_segment().unwrap();
     disk.fail_nth(SyncDir, 1);

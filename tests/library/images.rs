@@ -1,6 +1,14 @@
 //! Backups, and the data directories that are made from them. Damage in a backup is always found, and a restored
 //! node never passes for a member of the old cluster.
 
+// The log's tests have the node that these tests back up. They can't use the crate `backup`, which is in a later layer.
+#[allow(dead_code)]
+#[path = "../../src/storage/disk/tests/machine.rs"]
+mod machine;
+#[allow(dead_code)]
+#[path = "../../src/storage/disk/tests/support.rs"]
+mod support;
+
 use std::io::ErrorKind;
 
 use raftkv::backup::{ImageReader, RestoreError, Restored, Restoring};
@@ -12,8 +20,8 @@ use raftkv::disk::{
 };
 use raftkv::kv::RevisionError;
 
-use crate::wal::machine::*;
-use crate::wal::support::CLUSTER;
+use self::machine::*;
+use self::support::CLUSTER;
 
 /// The last entry that [`image`] includes.
 const LAST: u64 = 24;

@@ -2,11 +2,12 @@
 //! it.
 
 use bytes::Bytes;
-use raftkv::base::limits::{REFILL_ENTRIES_MAX, REFILL_WAITING_MAX};
-use raftkv::base::{Entry, EntryKind, InstanceId, LogIndex, NodeId, Random, Role, Space, Term};
-use raftkv::raft::{Absence, Body, CatchUpTarget, Check, DiskEvent, EntryId, Input, Message, StateDigest};
+use raftkv_base::limits::REFILL_ENTRIES_MAX;
+use raftkv_base::{Entry, EntryKind, InstanceId, LogIndex, NodeId, Random, Role, Space, Term};
+use raftkv_raft::limits::REFILL_WAITING_MAX;
+use raftkv_raft::{Absence, Body, CatchUpTarget, Check, DiskEvent, EntryId, Input, Message, StateDigest};
 
-use crate::raft::cluster::{Cluster, ELECTION_TIMEOUT_MAX, Settings, id};
+use crate::cluster::{Cluster, ELECTION_TIMEOUT_MAX, Settings, id};
 
 fn formed(size: u32) -> Cluster {
     let mut cluster = Cluster::new(size, Settings::default());

@@ -2,10 +2,10 @@
 
 use std::sync::mpsc;
 
-use raftkv::base::{Entry, LogIndex, Random};
-use raftkv::disk::{DiskOperation, MemoryDisk, Wal, WalSettings};
+use raftkv_base::{Entry, LogIndex, Random};
+use raftkv_disk::{DiskOperation, MemoryDisk, Wal, WalSettings};
 
-use crate::wal::support::*;
+use crate::support::*;
 
 #[test]
 fn the_log_goes_on_in_the_next_segment_and_over_starts() {

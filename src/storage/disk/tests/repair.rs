@@ -1,11 +1,11 @@
 //! A repair can stop at any point. After that, the node is whole, or still knows that it is damaged.
 
-use raftkv::base::{LogIndex, Random};
-use raftkv::disk::{DiskOperation, MemoryDisk, Offered};
-use raftkv::raft::Persist;
+use raftkv_base::{LogIndex, Random};
+use raftkv_disk::{DiskOperation, MemoryDisk, Offered};
+use raftkv_raft::Persist;
 
-use crate::wal::support::*;
-use crate::wal::truth::*;
+use crate::support::*;
+use crate::truth::*;
 
 const FIRST: &str = "wal/0000000000000001.seg";
 const SECOND: &str = "wal/0000000000000002.seg";
