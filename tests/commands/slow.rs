@@ -1,4 +1,4 @@
-//! `TRACE`, `--trace` and `raftkv slow`, with real nodes. `tests/hardship/slow/mod.rs` checks the causes.
+//! `TRACE`, `--trace` and `raftkv slow`, with real nodes. `tests/faults/slow/mod.rs` checks the causes.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};

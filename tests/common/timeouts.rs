@@ -8,7 +8,7 @@ use super::test_name;
 
 pub const STEADY: [&str; 4] = ["--election-timeout-min-ms", "1000", "--election-timeout-max-ms", "1300"];
 
-/// These tests keep the timeouts that users get, as does the whole program `hardship`. Each text is a part of a test's name.
+/// These tests keep the timeouts that users get, as does the whole program `faults`. Each text is a part of a test's name.
 /// A test of the repository checks that these tests exist.
 pub const WITH_DEFAULT_TIMEOUTS: &[&str] = &[
     // Failovers. A planned hand-over is none: it fails no request only if no disk stalls for an election timeout.
@@ -45,5 +45,5 @@ pub const WITH_DEFAULT_TIMEOUTS: &[&str] = &[
 pub fn election_options(nodes: usize) -> &'static [&'static str] {
     let test = test_name();
     let is_listed = WITH_DEFAULT_TIMEOUTS.iter().any(|part| test.contains(part));
-    if nodes == 1 || is_listed || env!("CARGO_CRATE_NAME") == "hardship" { &[] } else { &STEADY }
+    if nodes == 1 || is_listed || env!("CARGO_CRATE_NAME") == "faults" { &[] } else { &STEADY }
 }

@@ -9,18 +9,18 @@ mod corpus;
 mod decoder_memory;
 #[path = "../../src/program/backup/etcd/tests/writer.rs"]
 mod etcd_writer;
-#[path = "../interfaces/foreign/grpc/frames.rs"]
+#[path = "../interfaces/compatibility/grpc/frames.rs"]
 mod frames;
 mod grpc_corpus;
 mod grpc_memory;
 mod http2_streams;
-#[path = "../interfaces/foreign/grpc/inflater.rs"]
+#[path = "../interfaces/compatibility/grpc/inflater.rs"]
 mod inflater;
 mod mutator;
 mod protobuf;
 mod takeover_corpus;
 mod targets;
-#[path = "../interfaces/foreign/templates.rs"]
+#[path = "../interfaces/compatibility/templates.rs"]
 mod templates;
 
 use std::collections::BTreeSet;

@@ -4,8 +4,8 @@ mod access;
 mod client;
 #[path = "../common/mod.rs"]
 mod common;
+mod compatibility;
 mod coordination;
-mod foreign;
 mod operation;
 mod original_frames;
 mod swap;

@@ -49,7 +49,7 @@ mod drills;
 mod faults;
 mod features;
 mod healing;
-#[path = "../interfaces/foreign/grpc/inflater.rs"]
+#[path = "../interfaces/compatibility/grpc/inflater.rs"]
 mod inflater;
 mod keys;
 mod limits;

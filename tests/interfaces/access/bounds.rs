@@ -10,8 +10,8 @@ use raftkv_etcd::messages::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveR
 use super::guarded::{Guarded, PASSWORD, get, put, tenant};
 use crate::common::talk::netcat;
 use crate::common::{WAIT_MAX, eventually, require};
-use crate::foreign::grpc::client::GrpcClient;
-use crate::foreign::resp::Redis;
+use crate::compatibility::grpc::client::GrpcClient;
+use crate::compatibility::resp::Redis;
 
 #[test]
 fn a_quota_refuses_growth_in_each_protocol_also_after_a_restart_and_takes_deletes() {

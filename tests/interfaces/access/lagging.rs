@@ -5,7 +5,7 @@ use raftkv::base::access::AccessMode;
 use super::guarded::{Guarded, PASSWORD};
 use crate::common::site::Site;
 use crate::common::{eventually, require};
-use crate::foreign::resp::Redis;
+use crate::compatibility::resp::Redis;
 
 /// Makes node 1 miss `changes`, and then run alone.
 fn miss(site: &mut Site, changes: &str) {

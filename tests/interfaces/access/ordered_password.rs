@@ -6,9 +6,9 @@ use super::guarded::{Link, PASSWORD, get, put};
 use crate::common::site::Site;
 use crate::common::talk::netcat;
 use crate::common::{eventually, require};
-use crate::foreign::grpc::client::{GrpcClient, await_port};
-use crate::foreign::resp::Redis;
-use crate::foreign::rest::Gateway;
+use crate::compatibility::grpc::client::{GrpcClient, await_port};
+use crate::compatibility::resp::Redis;
+use crate::compatibility::rest::Gateway;
 
 const UNAVAILABLE: u32 = 14;
 

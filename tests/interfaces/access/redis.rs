@@ -3,8 +3,8 @@
 use raftkv::base::access::AccessChange;
 
 use super::guarded::{Guarded, PASSWORD, hash_of, put, tenant};
-use crate::foreign::libraries::installed;
-use crate::foreign::resp::Redis;
+use crate::compatibility::libraries::installed;
+use crate::compatibility::resp::Redis;
 
 fn as_user(cluster: &Guarded, node: usize, user: &str) -> Redis {
     let mut redis = Redis::to(&cluster.site.cluster.address(node));

@@ -7,7 +7,7 @@ use raftkv::base::access::{AccessChange, AccessMode};
 use super::guarded::{Guarded, Link, PASSWORD, get, hash_of, put, user};
 use crate::common::require;
 use crate::common::site::Site;
-use crate::foreign::rest::Gateway;
+use crate::compatibility::rest::Gateway;
 
 #[test]
 fn a_trial_serves_and_counts_forbidden_requests_and_open_connections_follow_the_mode() {

@@ -11,7 +11,7 @@ use raftkv::client::{Connection, Deadline};
 use crate::access::guarded::{Guarded, PASSWORD, get, put, tenant, user};
 use crate::common::talk::netcat;
 use crate::common::{Processes, WAIT_MAX};
-use crate::foreign::resp::{Redis, eval};
+use crate::compatibility::resp::{Redis, eval};
 
 /// The number of writes in a pipeline.
 const WRITES: u64 = 32;

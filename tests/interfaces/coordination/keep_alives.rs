@@ -10,7 +10,7 @@ use crate::common::commands::succeed;
 use crate::common::site::Site;
 use crate::common::talk::{back_up, netcat, restore};
 use crate::common::{Processes, WAIT_MAX, require};
-use crate::foreign::grpc::client::GrpcClient;
+use crate::compatibility::grpc::client::GrpcClient;
 
 const TTL: Duration = Duration::from_secs(3600);
 /// An election on a busy machine adds a few entries, but far fewer than this.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use raftkv::api::Lifetime;
 
 use crate::common::{Processes, eventually};
-use crate::foreign::resp::{Redis, eval};
+use crate::compatibility::resp::{Redis, eval};
 
 const TTL_MS: i64 = 3_600_000;
 /// The deadline in the log is at least this much earlier than the end of the lease.

@@ -8,8 +8,8 @@ use crate::common::commands::{run, text};
 use crate::common::site::Site;
 use crate::common::talk::netcat;
 use crate::common::{eventually, require};
-use crate::foreign::grpc::client::GrpcClient;
-use crate::foreign::resp::Redis;
+use crate::compatibility::grpc::client::GrpcClient;
+use crate::compatibility::resp::Redis;
 
 #[test]
 fn each_protocol_adds_its_requests_and_each_view_shows_them() {

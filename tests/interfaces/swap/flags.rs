@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::{Member, READY, members, start_all};
 use crate::common::{RAFTKV, WAIT_MAX, eventually, require};
-use crate::foreign::rest::Gateway;
+use crate::compatibility::rest::Gateway;
 
 const PUT: &str = r#"kv/put {"key": "YQ==", "value": "MQ=="}"#;
 

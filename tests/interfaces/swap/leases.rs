@@ -19,7 +19,7 @@ use crate::access::guarded::{Guarded, tenant, user};
 use crate::common::site::Site;
 use crate::common::talk::netcat;
 use crate::common::{eventually, require};
-use crate::foreign::grpc::client::GrpcClient;
+use crate::compatibility::grpc::client::GrpcClient;
 
 const TXN: &str = "/etcdserverpb.KV/Txn";
 /// A loaded machine must cause neither a timeout nor an election.

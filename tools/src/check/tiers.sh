@@ -116,11 +116,11 @@ run_rest() {
   fi
 
   # These tests slow down and starve nodes on purpose. Only jobs of the lowest priority may run beside them.
-  run_remainders hardship &
+  run_remainders faults &
   await_jobs "$!"
   run_remainders interfaces &
   started+=("$!")
-  mapfile -t others < <(printf '%s\n' "${names[@]}" | grep -v -x -e hardship -e interfaces)
+  mapfile -t others < <(printf '%s\n' "${names[@]}" | grep -v -x -e faults -e interfaces)
   run_remainders "${others[@]}" &
   await_jobs "${started[@]}" "$!"
 }

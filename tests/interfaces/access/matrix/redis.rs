@@ -3,7 +3,7 @@
 use super::{Attempt, Case, Verdict, assert_covered, run};
 use crate::access::guarded::PASSWORD;
 use crate::common::Processes;
-use crate::foreign::resp::Redis;
+use crate::compatibility::resp::Redis;
 
 const CASES: &[(&str, &str)] = &[
     ("", "readonly|readwrite|cluster info|quit|reset|auth root open-sesame-4711|hello 3 auth root open-sesame-4711"),

@@ -10,7 +10,7 @@ use rustix::process::Signal;
 use super::{Member, members, start_all};
 use crate::common::eventually;
 use crate::common::site::connect;
-use crate::foreign::rest::Gateway;
+use crate::compatibility::rest::Gateway;
 
 const PUT_A: &str = r#"kv/put {"key":"YQ==","value":"MQ=="}"#;
 

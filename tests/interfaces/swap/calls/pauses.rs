@@ -8,8 +8,8 @@ use rustix::process::Signal;
 
 use super::{PUT_A, gateway, leader_of, signal};
 use crate::common::eventually;
-use crate::foreign::grpc::client::GrpcClient;
-use crate::foreign::rest::Gateway;
+use crate::compatibility::grpc::client::GrpcClient;
+use crate::compatibility::rest::Gateway;
 use crate::swap::{members, start_all};
 
 /// With the settings of [`streams_outlast_a_pause`], a node that is silent for this long seems to hang.

@@ -16,7 +16,7 @@ use rustix::process::Signal;
 use super::client::{CallEnd, await_port, ended};
 use super::*;
 use crate::common::{WAIT_MAX, eventually, require};
-use crate::foreign::original::Original;
+use crate::compatibility::original::Original;
 
 const HEALTH: &str = "/grpc.health.v1.Health/Check";
 

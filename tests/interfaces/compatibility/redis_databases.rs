@@ -7,7 +7,7 @@ use raftkv::base::Operation;
 
 use crate::common::site::Site;
 use crate::common::{Processes, eventually};
-use crate::foreign::resp::{Redis, eval};
+use crate::compatibility::resp::{Redis, eval};
 
 fn reserved(rest: &str) -> Vec<u8> {
     [&[0xff; 12], rest.as_bytes()].concat()

@@ -6,9 +6,9 @@ use std::process::Command;
 use raftkv::base::Random;
 
 use crate::common::{Processes, free_ports, skip};
-use crate::foreign::original::{Original, seeds};
-use crate::foreign::resp::{Answer, Redis};
-use crate::foreign::templates::{REDIS, expand};
+use crate::compatibility::original::{Original, seeds};
+use crate::compatibility::resp::{Answer, Redis};
+use crate::compatibility::templates::{REDIS, expand};
 
 const COMMANDS: usize = 4000;
 

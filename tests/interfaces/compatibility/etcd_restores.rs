@@ -2,8 +2,8 @@
 
 use crate::common::site::Site;
 use crate::common::{eventually, lacks};
-use crate::foreign::etcd_compared::{has_etcd, start_etcd};
-use crate::foreign::rest::{Gateway, revision};
+use crate::compatibility::etcd_compared::{has_etcd, start_etcd};
+use crate::compatibility::rest::{Gateway, revision};
 
 const ALL_KEYS: &str = r#"kv/range {"key":"AA==","range_end":"AA=="}"#;
 const SAVE_AND_RESTORE: &str = "

@@ -9,7 +9,7 @@ use raftkv_etcd::messages::v3lockpb::{LockRequest, UnlockRequest};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::foreign::rest::Gateway;
+use crate::compatibility::rest::Gateway;
 
 /// The user `both` owns it, and leads the election `k` with it.
 const LEASE: i64 = 7;

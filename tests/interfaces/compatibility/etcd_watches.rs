@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 
 use crate::common::site::{Site, connect};
 use crate::common::{eventually, require};
-use crate::foreign::etcd_compared::{has_etcd, start_etcd};
-use crate::foreign::rest::{Gateway, revision};
+use crate::compatibility::etcd_compared::{has_etcd, start_etcd};
+use crate::compatibility::rest::{Gateway, revision};
 
 const ALL: &str = r#""key":"AA==","range_end":"AA==""#;
 const PUT_A: &str = r#"kv/put {"key":"YQ==","value":"MQ=="}"#;

@@ -6,7 +6,7 @@ use raftkv::base::access::{AccessMode, Permission};
 use crate::access::guarded::{Guarded, PASSWORD, put, tenant, user};
 use crate::common::Processes;
 use crate::common::site::Site;
-use crate::foreign::resp::Redis;
+use crate::compatibility::resp::Redis;
 
 fn keys(count: usize) -> Vec<String> {
     (0..count).map(|number| format!("cache/views.decorators.cache.cache_page.GET.{number}")).collect()

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use crate::common::WAIT_MAX;
 use crate::common::site::connect;
-use crate::foreign::templates::resp_bytes;
+use crate::compatibility::templates::resp_bytes;
 
 pub struct Redis(pub BufReader<TcpStream>);
 

@@ -11,7 +11,7 @@ use rustix::process::{Signal, WaitId, WaitIdOptions, waitid};
 use crate::access::guarded::{Guarded, PASSWORD, tenant};
 use crate::common::talk::{Running, Talk};
 use crate::common::{Processes, WAIT_MAX};
-use crate::foreign::libraries::installed;
+use crate::compatibility::libraries::installed;
 
 const REDIS_PY: [&str; 2] = ["python/bin/python", "with_sentinel.py"];
 const IOREDIS: [&str; 2] = ["node", "with_sentinel.mjs"];

@@ -6,8 +6,8 @@ use super::*;
 use crate::common::secluded;
 use crate::common::talk::netcat;
 use crate::common::{eventually, require};
-use crate::foreign::rest::Gateway;
-use crate::foreign::templates::resp_bytes;
+use crate::compatibility::rest::Gateway;
+use crate::compatibility::templates::resp_bytes;
 
 const WARNING: &str = "has sent a password or a token without TLS";
 

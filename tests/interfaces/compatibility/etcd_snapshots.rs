@@ -4,8 +4,8 @@ use std::fs;
 
 use crate::common::site::Site;
 use crate::common::{eventually, require};
-use crate::foreign::etcd_compared::{has_etcd, start_etcd};
-use crate::foreign::rest::{Gateway, revision};
+use crate::compatibility::etcd_compared::{has_etcd, start_etcd};
+use crate::compatibility::rest::{Gateway, revision};
 
 const ALL_KEYS: &str = r#"kv/range {"key":"AA==","range_end":"AA=="}"#;
 

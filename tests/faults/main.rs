@@ -48,8 +48,8 @@ fn alone() -> MutexGuard<'static, ()> {
     ALONE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The number of rounds of each test: one, unless `RAFTKV_HARDSHIP_ROUNDS` asks for more.
+/// The number of rounds of each test: one, unless `RAFTKV_FAULT_ROUNDS` asks for more.
 fn rounds() -> usize {
-    let asked = std::env::var("RAFTKV_HARDSHIP_ROUNDS").ok();
-    asked.map_or(1, |rounds| rounds.parse().expect("RAFTKV_HARDSHIP_ROUNDS is a number of rounds"))
+    let asked = std::env::var("RAFTKV_FAULT_ROUNDS").ok();
+    asked.map_or(1, |rounds| rounds.parse().expect("RAFTKV_FAULT_ROUNDS is a number of rounds"))
 }

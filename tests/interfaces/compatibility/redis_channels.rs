@@ -6,7 +6,7 @@ use raftkv::base::access::{AccessChange, Permission};
 use crate::access::guarded::{Guarded, PASSWORD, put, tenant, user};
 use crate::common::site::Site;
 use crate::common::{Processes, eventually, id};
-use crate::foreign::resp::{Redis, eval};
+use crate::compatibility::resp::{Redis, eval};
 
 fn subscriber(address: &str, commands: &str) -> Redis {
     let mut redis = Redis::to(address);

@@ -8,7 +8,7 @@ use raftkv::base::access::{AccessChange, NewUser, Permission};
 
 use crate::access::guarded::{Guarded, PASSWORD, tenant, user};
 use crate::common::{Processes, WAIT_MAX, eventually};
-use crate::foreign::resp::{Redis, eval};
+use crate::compatibility::resp::{Redis, eval};
 
 /// Only its atomicity makes it a counter.
 fn raise(key: &str) -> String {

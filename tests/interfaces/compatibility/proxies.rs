@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use crate::common::site::Site;
 use crate::common::{eventually, free_ports, require};
-use crate::foreign::original::Original;
-use crate::foreign::resp::Redis;
-use crate::foreign::rest::Gateway;
+use crate::compatibility::original::Original;
+use crate::compatibility::resp::Redis;
+use crate::compatibility::rest::Gateway;
 
 struct Haproxy {
     _process: Original,

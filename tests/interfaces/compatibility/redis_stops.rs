@@ -3,7 +3,7 @@
 use std::sync::mpsc;
 
 use crate::common::Processes;
-use crate::foreign::resp::Redis;
+use crate::compatibility::resp::Redis;
 
 const CLIENTS: usize = 6;
 

@@ -7,9 +7,9 @@ use serde_json::Value;
 
 use crate::common::site::Site;
 use crate::common::{free_ports, skip};
-use crate::foreign::original::{Original, seeds};
-use crate::foreign::rest::{Gateway, revision};
-use crate::foreign::templates::{ETCD, expand};
+use crate::compatibility::original::{Original, seeds};
+use crate::compatibility::rest::{Gateway, revision};
+use crate::compatibility::templates::{ETCD, expand};
 
 const REQUESTS: usize = 800;
 const WATCH_ALL: &str = r#"{"create_request":{"key":"AA==","range_end":"AA==","prev_kv":true}}"#;

@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 
 use crate::common::site::Site;
 use crate::common::{eventually, require};
-use crate::foreign::resp::Redis;
-use crate::foreign::rest::{Gateway, revision};
+use crate::compatibility::resp::Redis;
+use crate::compatibility::rest::{Gateway, revision};
 
 const ALL: &str = r#""key":"AA==","range_end":"AA==""#;
 

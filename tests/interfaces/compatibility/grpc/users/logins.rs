@@ -4,7 +4,7 @@ use raftkv_auth::secrets::{new_token, token_digest};
 use serde_json::json;
 
 use super::*;
-use crate::foreign::rest::Gateway;
+use crate::compatibility::rest::Gateway;
 
 #[test]
 fn a_token_holds_at_each_node_until_the_password_changes() {

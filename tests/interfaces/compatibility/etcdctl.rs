@@ -2,7 +2,7 @@
 
 use crate::common::require;
 use crate::common::site::Site;
-use crate::foreign::grpc::LONG_TIMEOUT;
+use crate::compatibility::grpc::LONG_TIMEOUT;
 
 const PRELUDE: &str = r#"export ETCDCTL_API=3
 etcdctl() { timeout 60 etcdctl --dial-timeout 60s --command-timeout 60s "$@"; }"#;

@@ -5,7 +5,7 @@ use std::io::Write;
 use crate::common::site::Site;
 use crate::common::talk::netcat;
 use crate::common::{Processes, eventually, require};
-use crate::foreign::resp::Redis;
+use crate::compatibility::resp::Redis;
 
 #[test]
 fn each_node_names_the_leader_as_the_master_and_tells_of_the_next_one() {

@@ -9,9 +9,9 @@ use tempfile::TempDir;
 
 use crate::common::site::Site;
 use crate::common::{eventually, free_ports, report};
-use crate::foreign::libraries::installed;
-use crate::foreign::original::Original;
-use crate::foreign::rest::Gateway;
+use crate::compatibility::libraries::installed;
+use crate::compatibility::original::Original;
+use crate::compatibility::rest::Gateway;
 use crate::swap::Member;
 use crate::swap::flags::ServiceManager;
 

@@ -189,7 +189,7 @@ pub fn report_rounds(name: &str, what: &str, mut round: impl FnMut() -> Figures)
     }
     let Figures { disturbances, operations, open, acknowledged } = sum;
     common::report(&format!(
-        "hardship {name}: {disturbances} {what}; {operations} operations and {open} open writes linearizable; \
+        "faults {name}: {disturbances} {what}; {operations} operations and {open} open writes linearizable; \
          {acknowledged} puts acknowledged, none lost or duplicated"
     ));
 }

@@ -8,7 +8,7 @@ use raftkv::base::Operation;
 
 use crate::common::site::{Site, connect};
 use crate::common::{eventually, require};
-use crate::foreign::grpc::LONG_TIMEOUT;
+use crate::compatibility::grpc::LONG_TIMEOUT;
 
 const MEMORY_MIB: u64 = 400;
 /// Two copies of these values don't fit into the memory.

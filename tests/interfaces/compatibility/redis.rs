@@ -9,8 +9,8 @@ use std::time::Instant;
 use crate::common::site::Site;
 use crate::common::terminal::Terminal;
 use crate::common::{Processes, RAFTKV, WAIT_MAX, eventually, require};
-use crate::foreign::resp::Redis;
-use crate::foreign::rest::Gateway;
+use crate::compatibility::resp::Redis;
+use crate::compatibility::rest::Gateway;
 
 fn each(count: usize, command: impl Fn(usize) -> String) -> String {
     (0..count).map(command).collect::<Vec<_>>().join(";")

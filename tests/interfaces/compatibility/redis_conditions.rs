@@ -4,8 +4,8 @@ use std::process::Command;
 
 use crate::access::guarded::{Guarded, PASSWORD, tenant};
 use crate::common::{Processes, free_ports};
-use crate::foreign::original::Original;
-use crate::foreign::resp::{Redis, eval};
+use crate::compatibility::original::Original;
+use crate::compatibility::resp::{Redis, eval};
 
 /// A script that runs `commands`, and returns the last answer.
 fn scripted(commands: &str) -> String {
