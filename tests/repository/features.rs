@@ -64,7 +64,7 @@ fn the_tests_reuse_each_crate_of_the_programs_build() {
     let program = tree(&["--edges=normal,build"]);
     assert!(program.iter().any(|line| line.starts_with("raftkv-cli ")), "the list was not read: {program:?}");
     let rebuilt = Vec::from_iter(program.difference(&tests).filter(|line| !line.starts_with("benchmarks ")));
-    assert!(rebuilt.is_empty(), "the tests add features to these crates; see tools/src/unified-features: {rebuilt:#?}");
+    assert!(rebuilt.is_empty(), "the tests add features to these crates; see tools/unified-features: {rebuilt:#?}");
 }
 
 #[test]

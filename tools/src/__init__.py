@@ -1,1 +1,1 @@
-"""The code of the scripts in `tools`, and the code that several tools share."""
+"""The code that several tools share."""

@@ -1,1 +1,1 @@
-"""The code of the scripts in `tools/release`. Each folder has the name of its script."""
+"""The code of the scripts in `tools/release`, and of `tools/packaging/validate`. Each folder has the name of its script."""

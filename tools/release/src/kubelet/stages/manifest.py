@@ -2,9 +2,8 @@
 
 import re
 
-from src.validate.checks import RELEASED_COMMIT
-
 from ...hosts import REPOSITORY, Failure
+from ...validate.checks import RELEASED_COMMIT
 from ..cluster import kubectl
 from ..members import PODS, etcdctl, pod_ids, raftkv, wait_for_members
 from ..packages import image, run_in_archive

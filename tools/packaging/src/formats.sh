@@ -88,7 +88,7 @@ make_image() {
 
 # make_image_index SCRATCH FILE IMAGE_FILE...
 make_image_index() {
-  python3 tools/src/package/join_images.py "$1" "${@:3}"
+  python3 tools/packaging/src/join_images.py "$1" "${@:3}"
   pack_layout "$1" "$2"
 }
 

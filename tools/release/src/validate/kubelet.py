@@ -3,7 +3,8 @@
 from contextlib import suppress
 from itertools import count
 
-from ..apiserver import Outdated
+from src.apiserver import Outdated
+
 from . import Object
 from .servers import NODE, Servers
 

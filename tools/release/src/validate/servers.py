@@ -3,8 +3,8 @@
 from contextlib import ExitStack
 from pathlib import Path
 
-from ..apiserver import ApiServer
-from ..processes import HOST, Processes
+from src.apiserver import ApiServer
+from src.processes import HOST, Processes
 
 NODE = "node"
 CONTROLLERS = [

@@ -16,7 +16,7 @@
 from pathlib import Path
 from typing import Any
 
-REPOSITORY = Path(__file__).resolve().parents[3]
+REPOSITORY = Path(__file__).resolve().parents[4]
 PACKAGING = REPOSITORY / "tools" / "packaging"
 
 Object = dict[str, Any]

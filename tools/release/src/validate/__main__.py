@@ -9,7 +9,8 @@ import time
 from contextlib import ExitStack
 from pathlib import Path
 
-from ..processes import ServerError
+from src.processes import ServerError
+
 from . import REPOSITORY, Failure
 from .checks import CHECKS
 from .namespace import Namespace
