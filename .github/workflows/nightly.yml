@@ -60,7 +60,7 @@ jobs:
         with:
           persist-credentials: false
       # At this rate, the backup of the whole run fits on the runner's disk.
-      - run: tools/release/long soak --minutes 90 --rate 1000 --out results
+      - run: tools/soak --minutes 90 --rate 1000 --out results
       - uses: actions/upload-artifact@v7
         if: ${{ !cancelled() }}
         with:

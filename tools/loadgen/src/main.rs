@@ -52,6 +52,7 @@ Examples:
 
 Open loop (--rate): latency counts from the time at which a request was due, so that a stall of the server shows.
 The load overwrites keys below load/, and leaves them. Ctrl-C ends the run early, with its summary.
+For a soak test with kills and a search for leaks, run tools/soak in raftkv's repository.
 Exit status: 0 every request succeeded, 1 errors or unknown outcomes, 2 usage, 3 no node can be reached."
     )
 }

@@ -1,4 +1,4 @@
-//! The options of `compare soak`, and the settings that follow from them.
+//! The options of `tools/soak`, and the settings that follow from them.
 
 use std::time::Duration;
 
@@ -20,10 +20,10 @@ const WRITE_OVERHEAD_BYTES: u64 = 64;
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
-  compare soak --minutes 90 --rate 1000 --out results
+  tools/soak --minutes 90 --rate 1000 --out results
                                               the nightly run: 18 kills, 30 replaced machines and 18 renewals
-  compare soak --minutes 60 --out results     an hour at full rate
-  compare soak --minutes 3 --rate 100 --keys 100 --warm-up 1 --kill-every 1 --replace-every-s 30 --renew-every-s 45
+  tools/soak --minutes 60 --out results       an hour at full rate
+  tools/soak --minutes 3 --rate 100 --keys 100 --warm-up 1 --kill-every 1 --replace-every-s 30 --renew-every-s 45
                                               a first look
 
 The results are soak.md, soak.svg, resources.csv and the log of each process. The first two grow with each minute.
