@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use raftkv_api as api;
 use raftkv_api::{Applied, ErrorCode, Outcome, Request};
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 
 use super::retry::{Failure, RetryPacing, retry};
 use super::{Client, Deadline, Error};
@@ -184,7 +184,7 @@ impl Client {
         deadline: Deadline<'_>,
     ) -> Failure {
         self.addresses.on_failure(address);
-        if applied == Applied::Maybe && holds(Guard::UnknownNotResent) {
+        if applied == Applied::Maybe && !mutant(Guard::UnknownNotResent) {
             let why = match error.kind() {
                 ErrorKind::Interrupted => "interrupted before its answer came".to_string(),
                 ErrorKind::TimedOut => format!("no answer within {} ms", self.settings.timeout.as_millis()),

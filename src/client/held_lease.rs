@@ -324,9 +324,9 @@ impl Drop for HeldLease {
 /// A planted bug: the client trusts its lease for longer than the cluster keeps it.
 #[cfg(feature = "mutants")]
 fn mutant_count_from_answer(call: Range<Moment>) -> Range<Moment> {
-    use raftkv_base::guard::{Guard, holds};
+    use raftkv_base::guard::{Guard, mutant};
 
-    if holds(Guard::LeaseFromSending) { call } else { call.end..call.end }
+    if mutant(Guard::LeaseFromSending) { call.end..call.end } else { call }
 }
 
 #[cfg(test)]

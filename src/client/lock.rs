@@ -362,7 +362,7 @@ impl Lock {
 /// A planted bug, which the tests must find: a candidate that a restore has brought back gets an old fencing number.
 #[cfg(feature = "mutants")]
 fn mutant_fence_by_joining(acquired: Revision, joined: Revision) -> Revision {
-    use raftkv_base::guard::{Guard, holds};
+    use raftkv_base::guard::{Guard, mutant};
 
-    if holds(Guard::FencingByRevision) { acquired } else { joined }
+    if mutant(Guard::FencingByRevision) { joined } else { acquired }
 }

@@ -24,7 +24,7 @@ use std::time::Duration;
 use raftkv_api as api;
 use raftkv_api::sentences::has_refused_link;
 use raftkv_api::{ErrorCode, Outcome, Request, Status};
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{Revision, Role, is_same_address};
 
 use super::connecting::formed_cluster;
@@ -49,7 +49,7 @@ impl Client {
         failed: &[String],
         deadline: Deadline<'_>,
     ) -> Result<(), Failure> {
-        if self.checked_cluster.as_ref() == Some(&status.cluster) || !holds(Guard::ClientSeesOneCluster) {
+        if self.checked_cluster.as_ref() == Some(&status.cluster) || mutant(Guard::ClientSeesOneCluster) {
             return Ok(());
         }
         self.check_old_cluster_is_gone(address, status, deadline).map_err(Failure::TryOtherNode)?;

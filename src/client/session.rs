@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 use raftkv_api as api;
 use raftkv_api::{ErrorCode, Outcome, Request, WriteId};
 use raftkv_base::SessionId;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::TRANSACTIONS_LEVEL;
 
 use super::retry::Failure;
@@ -97,7 +97,7 @@ impl Client {
         match (result, pending.unknown_outcome) {
             // The last attempt has failed, but an earlier attempt may have been applied. Returning the last error would
             // tell the caller that the write had no effect.
-            (Err(error), Some(unknown)) if !is_result_of_write(&error) && holds(Guard::ResendStaysUnknown) => {
+            (Err(error), Some(unknown)) if !is_result_of_write(&error) && !mutant(Guard::ResendStaysUnknown) => {
                 Err(unknown)
             }
             (result, _) => result,

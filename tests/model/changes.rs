@@ -36,8 +36,8 @@ impl Scenario {
         let members = state.leader_log().members();
         let is_done = !members.is_joint() && are_members_committed(state);
         members.voting().intersects(leader.namesakes())
-            && (is_done || !self.holds(Guard::OneChangeAtOnce))
-            && (state.has_committed_in_term() || !self.holds(Guard::ChangeAfterOwnEntry))
+            && (is_done || self.mutant(Guard::OneChangeAtOnce))
+            && (state.has_committed_in_term() || self.mutant(Guard::ChangeAfterOwnEntry))
     }
 
     pub(crate) fn may_begin_change(&self, state: &State, leader: Directory, change: Change) -> bool {
@@ -59,8 +59,8 @@ impl Scenario {
             let is_current = state.log(directory).shared_with(state.leader_log()) >= members_index(state);
             let others_suffice = (voters - directory.namesakes()).is_majority_of(voters);
             self.asks_for_rejoin(state, directory)
-                && (is_current || !self.holds(Guard::RejoinWhenCurrent))
-                && (others_suffice || !self.holds(Guard::RejoinNeedsMajority))
+                && (is_current || self.mutant(Guard::RejoinWhenCurrent))
+                && (others_suffice || self.mutant(Guard::RejoinNeedsMajority))
         })
     }
 
@@ -69,13 +69,13 @@ impl Scenario {
         let log = state.log(directory);
         let committed = &log[..log.shared_with(state.committed_log()).into()];
         let was_member = committed.iter().any(|entry| entry.members.voters.contains(directory));
-        !was_member || !self.holds(Guard::OnlyNewDirectoryRejoins)
+        !was_member || self.mutant(Guard::OnlyNewDirectoryRejoins)
     }
 
     pub(crate) fn begin_rejoin(&self, state: &mut State, directory: Directory) {
         let before = state.leader_log().members().voters;
         let voters = (before - directory.namesakes()) | Set::of(directory);
-        let outgoing = if self.holds(Guard::RejoinIsJoint) { before } else { Set::EMPTY };
+        let outgoing = if self.mutant(Guard::RejoinIsJoint) { Set::EMPTY } else { before };
         state.append(Kind::Rejoin, Members { voters, outgoing });
     }
 }

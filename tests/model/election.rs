@@ -10,30 +10,30 @@ impl Scenario {
     /// Whether `agreeing` can elect a leader or commit an entry.
     pub(crate) fn is_quorum(&self, members: Members, agreeing: Set) -> bool {
         let mut outgoing = agreeing;
-        if self.holds(Guard::ReplacedDirectoryUncounted) {
+        if !self.mutant(Guard::ReplacedDirectoryUncounted) {
             outgoing = outgoing - members.replaced();
         }
-        if !self.holds(Guard::RejoinerCountsOnce) {
+        if self.mutant(Guard::RejoinerCountsOnce) {
             outgoing = outgoing | (agreeing & members.rejoining()).namesakes();
         }
-        let needs_outgoing = members.is_joint() && self.holds(Guard::BothMajorities);
+        let needs_outgoing = members.is_joint() && !self.mutant(Guard::BothMajorities);
         agreeing.is_majority_of(members.voters) && (!needs_outgoing || outgoing.is_majority_of(members.outgoing))
     }
 
     /// The directories for which the messages of `senders` count. Without `guard`, only the sender's id matters.
     pub(crate) fn counted(&self, senders: Set, guard: Guard) -> Set {
-        if self.holds(guard) { senders } else { senders.namesakes() }
+        if self.mutant(guard) { senders.namesakes() } else { senders }
     }
 
     fn is_foreign(&self, members: Members, directory: Directory) -> bool {
-        members.is_foreign(directory) && self.holds(Guard::OtherInstanceUncounted)
+        members.is_foreign(directory) && !self.mutant(Guard::OtherInstanceUncounted)
     }
 
     /// A directory that the latest members leave out may campaign, because it does not know that they are committed.
     pub(crate) fn may_campaign(&self, state: &State, candidate: Directory) -> bool {
         let log = state.log(candidate);
         let own = self.counted(Set::of(candidate), Guard::OtherInstanceUncounted);
-        let awaits_change = log.members().rejoining().contains(candidate) && self.holds(Guard::RejoinerAwaitsChange);
+        let awaits_change = log.members().rejoining().contains(candidate) && !self.mutant(Guard::RejoinerAwaitsChange);
         state.node(candidate).missing.is_none()
             && !self.is_foreign(log.members(), candidate)
             && !awaits_change
@@ -44,7 +44,7 @@ impl Scenario {
     fn grants(&self, state: &State, voter: Directory, candidate: Directory) -> bool {
         let members = state.log(voter).members();
         let is_uncounted = self.is_foreign(members, voter);
-        if state.node(voter).missing.is_some() || is_uncounted && !self.holds(Guard::RejoinerVotes) {
+        if state.node(voter).missing.is_some() || is_uncounted && self.mutant(Guard::RejoinerVotes) {
             return false;
         }
         let (own, offered) = (state.node(voter).last, state.node(candidate).last);
@@ -54,7 +54,7 @@ impl Scenario {
     /// All votes that `candidate` can get. A node ignores messages from its own id.
     pub(crate) fn ballot(&self, state: &State, candidate: Directory) -> Set {
         let mut asking = Set::of(candidate);
-        if !self.holds(Guard::VoteNamesCandidate) {
+        if self.mutant(Guard::VoteNamesCandidate) {
             asking = (state.running & candidate.namesakes()).filter(|namesake| self.may_campaign(state, namesake));
         }
         let voters = state.running - candidate.namesakes();
@@ -66,13 +66,13 @@ impl Scenario {
     }
 
     pub(crate) fn wins_by_majority(&self, state: &State, candidate: Directory, ballot: Set) -> bool {
-        let intact = ballot.filter(|voter| !state.node(voter).is_suspect() || !self.holds(Guard::SuspectVoteApart));
+        let intact = ballot.filter(|voter| !state.node(voter).is_suspect() || self.mutant(Guard::SuspectVoteApart));
         self.is_quorum(state.log(candidate).members(), self.counted(intact, Guard::FormationByAll))
     }
 
     fn wins_unanimously(&self, state: &State, candidate: Directory, ballot: Set) -> bool {
         let members = state.log(candidate).members();
-        (members.replaced().is_empty() || !self.holds(Guard::UnanimityIncludesReplaced))
+        (members.replaced().is_empty() || self.mutant(Guard::UnanimityIncludesReplaced))
             && ballot.includes(members.voting() - members.replaced())
             && members.voters.iter().any(|voter| !state.node(voter).is_suspect())
     }
@@ -88,7 +88,7 @@ impl Scenario {
 
     /// Whether two of the [`Scenario::winners`] can win in the same term.
     pub(crate) fn can_both_win(&self, state: &State, first: Directory, second: Directory) -> bool {
-        if first.namesakes().contains(second) && !self.holds(Guard::VoteForOneDirectory) {
+        if first.namesakes().contains(second) && self.mutant(Guard::VoteForOneDirectory) {
             return true; // the stored vote names only an id, so each voter grants both requests
         }
         let for_first = self.ballot(state, first) - Set::of(second);

@@ -73,7 +73,7 @@ impl Scenario {
         let may_hold = self.directories() - self.counted(deniers, Guard::DenialByDirectory);
         let may_commit = |members: Members| {
             let needed =
-                if self.holds(Guard::NewVotersMayHaveCommitted) { Members::of(members.voters) } else { members };
+                if self.mutant(Guard::NewVotersMayHaveCommitted) { members } else { Members::of(members.voters) };
             self.is_quorum(needed, may_hold)
         };
         let mut later = rest[1..].iter().filter(|entry| entry.names_members());
@@ -90,7 +90,7 @@ impl Scenario {
         let term = state.term;
         for directory in state.running.iter() {
             let node = state.node_mut(directory);
-            let has_caught_up = node.last.index >= node.catch_up_target || !self.holds(Guard::EndSettledLate);
+            let has_caught_up = node.last.index >= node.catch_up_target || self.mutant(Guard::EndSettledLate);
             if node.missing.is_none() && node.last.term == term && has_caught_up {
                 node.end_uncertain = false;
                 node.catch_up_target = 0;

@@ -110,8 +110,8 @@ impl Scenario {
         self
     }
 
-    pub(crate) fn holds(&self, guard: Guard) -> bool {
-        !self.removed.contains(&guard)
+    pub(crate) fn mutant(&self, guard: Guard) -> bool {
+        self.removed.contains(&guard)
     }
 
     pub(crate) fn directories(&self) -> Set {

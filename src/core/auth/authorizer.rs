@@ -3,7 +3,7 @@
 use raftkv_api::access::{AccessMode, Caller, LeaseUse, Need, Needs, Permission, Privilege, Right, UserId};
 use raftkv_api::{Error, KeyRange};
 use raftkv_base::LeaseId;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 
 use crate::denial;
 use crate::rights::{KeyUse, Rights};
@@ -153,7 +153,7 @@ impl<'a> Authorizer<'a> {
     fn has_lease(&self, rights: &'a Rights, lease_use: LeaseUse, lease: LeaseId) -> bool {
         let Some(owner) = self.leases.owner(lease).filter(|_| !rights.has(Privilege::Root)) else { return true };
         let is_own = owner == rights.id;
-        if !is_own && owner != UserId::NOBODY && holds(Guard::LeaseOwned) {
+        if !is_own && owner != UserId::NOBODY && !mutant(Guard::LeaseOwned) {
             return false;
         }
         match lease_use {

@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use raftkv_api::access::{AccessMode, Caller, Home, Identity, Privilege, Rule, Secret, UserId};
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 
 use crate::items::Items;
 use crate::quotas::Quotas;
@@ -217,7 +217,7 @@ impl Access {
     /// The reverse of [`Access::link`].
     pub(crate) fn unlink(&mut self, name: &str) -> Option<StoredUser> {
         let user = self.users.remove(name)?;
-        for caller in user.callers().filter(|_| holds(Guard::CredentialEnds)) {
+        for caller in user.callers().filter(|_| !mutant(Guard::CredentialEnds)) {
             self.callers.remove(&caller);
         }
         for token in user.tokens.values() {

@@ -1,9 +1,9 @@
 //! Guards that tests can remove, one at a time, to prove that a test notices.
 //!
 //! Each guard is a rule that prevents lost data, wrong answers, or an attacker who takes a node down. Production code
-//! asks [`holds`] where it applies a rule, and skips the rule if a test has removed it. That is possible only in a
-//! build with the feature `mutants`, which only the simulator and `tools/release/mutants` enable. In other builds [`holds`] is
-//! a constant, and the program contains no guards.
+//! asks [`mutant`] where it applies a rule, and skips the rule if a test has removed its guard. That is possible only in a
+//! build with the feature `mutants`, which only the simulator and `tools/release/mutants` enable. In other builds [`mutant`] is
+//! the constant `false`. So a reader can skip `|| mutant(…)` and `&& !mutant(…)`, and the program contains no guards.
 //!
 //! `tests/MUTANTS.md` lists all guards with the test that notices each one, and how soon. A new guard needs a row
 //! there.
@@ -624,11 +624,11 @@ guards! {
     TakeoverImageChecked,
 }
 
-/// Whether production code applies the rule.
+/// Whether a test has planted a bug by removing this guard.
 #[cfg(not(feature = "mutants"))]
 #[inline(always)]
-pub const fn holds(_guard: Guard) -> bool {
-    true
+pub const fn mutant(_guard: Guard) -> bool {
+    false
 }
 
 /// Whether a node checks its assertions about itself. Only tests turn the assertions off, to see whether another check
@@ -640,7 +640,7 @@ pub const fn asserting() -> bool {
 }
 
 #[cfg(feature = "mutants")]
-pub use switch::{assert_nothing, asserting, holds, remove};
+pub use switch::{assert_nothing, asserting, mutant, remove};
 
 #[cfg(feature = "mutants")]
 #[allow(clippy::disallowed_methods, reason = "only tests can remove a guard")]
@@ -666,8 +666,8 @@ mod switch {
         REMOVED.set(guard);
     }
 
-    pub fn holds(guard: Guard) -> bool {
-        REMOVED.get() != Some(guard)
+    pub fn mutant(guard: Guard) -> bool {
+        REMOVED.get() == Some(guard)
     }
 
     /// Turns the assertions of this thread's nodes off or on. Without them, a node checks even less than in a release

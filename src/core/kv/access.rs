@@ -6,7 +6,7 @@ use raftkv_api::access::{AccessChange, AccessRefusal, Caller, Needs, UserId};
 use raftkv_api::protobuf::LoggedCommand;
 use raftkv_auth::{Access, LeaseFacts, Quotas};
 use raftkv_base::LeaseId;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::REDIS_LEVEL;
 
 use super::expiry::tables::{Expiries, KeyExpiry};
@@ -75,7 +75,7 @@ impl AccessState {
     pub fn admit(&mut self, caller: Caller, command: &impl Needs, leases: &Expiries) -> Result<(), Error> {
         let authorizer = self.rules.authorizer(caller, leases);
         if let Err(denial) = authorizer.enforce(command)
-            && holds(Guard::JudgedAtApply)
+            && !mutant(Guard::JudgedAtApply)
         {
             return Err(denial);
         }
@@ -110,7 +110,7 @@ impl AccessState {
         let (authorizer, quotas) = (self.rules.authorizer(caller, leases), self.quotas());
         let is_granted = |command: &&LoggedCommand<'_>| {
             let LoggedCommand::Simple(write) = command else { return false };
-            (authorizer.enforce(write).is_ok() || !holds(Guard::JudgedAtApply))
+            (authorizer.enforce(write).is_ok() || mutant(Guard::JudgedAtApply))
                 && (quotas.is_empty() || quotas.prefix_of(write.key()).is_none())
         };
         commands.iter().take_while(is_granted).count()

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use raftkv_api::{Change, ChangePage, KeyRange, WatchPoll};
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{CHANGE_PAGE_BYTES_MAX, CHANGE_PAGE_CHANGES_MAX, SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX};
 use raftkv_base::{Revision, lowered};
 
@@ -110,7 +110,7 @@ impl<'a> View<'a> {
             .and_then(|history| history.changes_of_oldest(from, from_key));
         let history = self
             .history()
-            .filter(|history| history.oldest() < from || of_oldest.is_some() || !holds(Guard::WatchGapReported));
+            .filter(|history| history.oldest() < from || of_oldest.is_some() || mutant(Guard::WatchGapReported));
         let history =
             history.ok_or(RevisionError::ChangesCompacted { asked: from, first: self.oldest_revision().next() })?;
         let (mut changes, mut bytes, mut last, visits_max) = (Vec::new(), 0, from, *visits + lowered!(SCAN_VISITS_MAX));

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use raftkv_api::{KeyRange, Lifetime, Order, Record, RecordMaker, Scan, ScanPage};
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{KEY_WORK_BYTES, TRANSACTION_KEYS_MAX};
 use smallvec::SmallVec;
 
@@ -118,7 +118,8 @@ impl<'a> Draft<'a> {
     /// Counts keys that the command does not name.
     pub fn visit(&self, keys: usize) -> Result<(), TransactionError> {
         self.visited_keys.update(|visited| visited + keys);
-        match self.named_keys + self.visited_keys.get() > TRANSACTION_KEYS_MAX && holds(Guard::TransactionKeysBounded) {
+        match self.named_keys + self.visited_keys.get() > TRANSACTION_KEYS_MAX && !mutant(Guard::TransactionKeysBounded)
+        {
             true => Err(TransactionError::TooManyKeys),
             false => Ok(()),
         }

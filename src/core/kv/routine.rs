@@ -12,7 +12,7 @@ use raftkv_api::{
     Attribute, Comparison, Expiry, Instruction, InstructionFault, InstructionResult, KeyRange, Lifetime, Record,
     Routine, RoutineCondition, RoutineResult, Scan,
 };
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{
     ETCD_LEVEL, FOUND_OVERHEAD_BYTES, LEAN_STORAGE_LEVEL, OLD_VALUE_BYTES_MAX, ROUTINE_ANSWER_BYTES_MAX,
     ROUTINE_STORED_BYTES_MAX, ROUTINE_TRIMMED_MAX, SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX, TRANSACTION_KEYS_MAX,
@@ -118,7 +118,7 @@ impl View<'_> {
             Some(record) => record.mod_revision() <= since,
             None => {
                 self.history().is_some_and(|history| history.was_absent_since(key, since))
-                    || !holds(Guard::WatchedDeleteNoticed)
+                    || mutant(Guard::WatchedDeleteNoticed)
             }
         }
     }

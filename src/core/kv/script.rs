@@ -15,7 +15,7 @@ use raftkv_api::{
     ScanPage, check_routine,
 };
 use raftkv_base::Revision;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{ROUTINE_ANSWER_BYTES_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -184,7 +184,7 @@ impl ScriptDraft {
         number: u64,
         fits: impl FnOnce(&Routine) -> bool,
     ) -> Option<Routine> {
-        let previous = holds(Guard::PipelinedScriptsChained).then_some(RoutineCondition::PreviousHeld);
+        let previous = (!mutant(Guard::PipelinedScriptsChained)).then_some(RoutineCondition::PreviousHeld);
         let routine = self.routine(previous.into_iter().chain(self.conditions()).collect()).ok().filter(fits)?;
         self.keep_effects(pending, number);
         Some(routine)
@@ -207,7 +207,7 @@ impl ScriptDraft {
 
     fn conditions(&self) -> Vec<RoutineCondition> {
         let of_keys =
-            self.seen.iter().filter(|_| holds(Guard::ScriptConditions)).map(|(key, ScriptKey { record, expiry })| {
+            self.seen.iter().filter(|_| !mutant(Guard::ScriptConditions)).map(|(key, ScriptKey { record, expiry })| {
                 match record {
                     Some(record) => RoutineCondition::Holds { key: key.clone(), hash: hash_of_key(record, *expiry) },
                     None => RoutineCondition::Absent(key.clone()),

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use raftkv_api::WriteId;
 use raftkv_api::access::UserId;
 use raftkv_api::access::limits::USER_SESSIONS_SHARE;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{
     RESULT_OVERHEAD_BYTES, SESSION_BYTES_MAX, SESSION_RESULTS_MAX, SESSIONS_BYTES_MAX, SESSIONS_MAX,
 };
@@ -177,15 +177,15 @@ impl Sessions {
         let number = id.number;
         let barred = |why| CommandResult::SessionRefusal { session: id.session, number, why };
         let Some(session) = self.locate(id.session.0) else {
-            return holds(Guard::UnknownSessionRefused).then(|| barred(SessionRefusal::UnknownSession));
+            return (!mutant(Guard::UnknownSessionRefused)).then(|| barred(SessionRefusal::UnknownSession));
         };
-        if session.head.owner != user && holds(Guard::SessionOwned) {
+        if session.head.owner != user && !mutant(Guard::SessionOwned) {
             return Some(barred(SessionRefusal::UnknownSession));
         }
         if number <= session.head.forgotten {
-            return holds(Guard::ForgottenNumberRefused).then(|| barred(SessionRefusal::Forgotten));
+            return (!mutant(Guard::ForgottenNumberRefused)).then(|| barred(SessionRefusal::Forgotten));
         }
-        let at = session.position_of(number).ok().filter(|_| holds(Guard::ResendRecognized))?;
+        let at = session.position_of(number).ok().filter(|_| !mutant(Guard::ResendRecognized))?;
         let Some(AuxiliaryItem::Result { write, result, .. }) = AuxiliaryItem::unpack(&session.results[at].item) else {
             unreachable!("the item was packed here, or checked when it was loaded")
         };

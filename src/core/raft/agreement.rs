@@ -14,7 +14,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use raftkv_base::guard::{Guard, asserting, holds};
+use raftkv_base::guard::{Guard, asserting, mutant};
 use raftkv_base::{LogIndex, Moment, NodeId};
 
 use super::{Outputs, Raft, RoleState, quorum};
@@ -199,7 +199,7 @@ impl Raft {
         if own == Some(agreed.digest) {
             self.agreement.confirmed = self.agreement.confirmed.max(agreed.index);
         }
-        let differs = own.is_some_and(|own| own != agreed.digest) && holds(Guard::DigestCompared);
+        let differs = own.is_some_and(|own| own != agreed.digest) && !mutant(Guard::DigestCompared);
         if differs && self.agreement.diverged.is_none() {
             self.agreement.diverged = Some(agreed.index);
             self.need_right_state();

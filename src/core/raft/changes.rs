@@ -42,7 +42,7 @@
 
 use std::sync::Arc;
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{EntryKind, InstanceId, LogIndex, Member, Members, Moment, NodeId, Space};
 
 use super::progress::Progress;
@@ -131,8 +131,8 @@ impl Raft {
 
     /// Whether this node leads, and may begin a change of the members now.
     pub fn may_change_members(&self, now: Moment) -> bool {
-        let is_done = !self.is_changing() || !holds(Guard::OneChangeAtOnce);
-        let has_committed_in_term = !self.awaits_first_commit() || !holds(Guard::ChangeAfterOwnEntry);
+        let is_done = !self.is_changing() || mutant(Guard::OneChangeAtOnce);
+        let has_committed_in_term = !self.awaits_first_commit() || mutant(Guard::ChangeAfterOwnEntry);
         self.may_propose(now).is_ok() && is_done && has_committed_in_term
     }
 
@@ -144,7 +144,7 @@ impl Raft {
             return;
         }
         let current = self.membership.current();
-        let vote = |member: &Member| (member.id, member.instance.filter(|_| holds(Guard::RejoinIsJoint)));
+        let vote = |member: &Member| (member.id, member.instance.filter(|_| !mutant(Guard::RejoinIsJoint)));
         let votes = |members: &Members| members.voters.iter().map(vote).collect::<Vec<_>>();
         let outgoing = if votes(current) == votes(wanted) { Vec::new() } else { current.voters.clone() };
         let mut next = Members { outgoing, ..wanted.clone() };
@@ -176,7 +176,7 @@ impl Raft {
     pub(super) fn is_leaving(&self) -> bool {
         let members = self.membership.current();
         let has_vote = members.is_joint() || members.is_voter(self.config.id);
-        !has_vote && self.membership.latest() <= self.commit && holds(Guard::RemovedLeaderLeaves)
+        !has_vote && self.membership.latest() <= self.commit && !mutant(Guard::RemovedLeaderLeaves)
     }
 
     /// On a leader: knows the progress of exactly those nodes that the log names.
@@ -228,6 +228,6 @@ impl Raft {
         let RoleState::Leader(leading) = &self.state else { return false };
         let catch_up = leading.peers.get(&learner).and_then(|progress| progress.catch_up);
         (catch_up.is_some_and(|catch_up| catch_up.keeps_up) && self.has_applied(learner))
-            || !holds(Guard::PromotedWhenCurrent)
+            || mutant(Guard::PromotedWhenCurrent)
     }
 }

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::FETCH_BYTES_MAX;
 use raftkv_base::{Entry, LogIndex, Moment, Step, lowered};
 
@@ -66,7 +66,7 @@ impl Raft {
         let own = self.mutant_end_of_log(Guard::LeaderCountsSynced, own);
         if let Some(durable) = self.held_by_majority(leading, own)
             && durable > self.commit
-            && (self.log.matches(durable, self.hard_state.term) || !holds(Guard::CommitOwnTermOnly))
+            && (self.log.matches(durable, self.hard_state.term) || mutant(Guard::CommitOwnTermOnly))
         {
             self.commit = durable;
             Step::Committed.pass(format_args!("up to entry {durable}"));

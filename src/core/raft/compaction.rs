@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{Entry, EntryId, LogIndex, Moment};
 
 use super::progress::Progress;
@@ -119,7 +119,7 @@ impl Raft {
     /// Whether a peer that answers this leader still needs an entry up to `begin`, and the log is not too long.
     fn is_needed_after(&self, now: Moment, begin: LogIndex) -> bool {
         let is_long = self.compaction.unconfirmed.len() > KEPT_FOR_PEERS;
-        !is_long && holds(Guard::LogKeptForPeers) && self.is_log_needed_by_peer(now, begin)
+        !is_long && !mutant(Guard::LogKeptForPeers) && self.is_log_needed_by_peer(now, begin)
     }
 
     /// Whether a peer that answers this leader still needs an entry up to `index`.
@@ -132,7 +132,7 @@ impl Raft {
     /// has nobody to compare with.
     pub fn is_confirmed(&self, index: LogIndex) -> bool {
         let confirmed = self.membership.is_alone() || self.confirmed_until() >= index;
-        (confirmed || !holds(Guard::SnapshotConfirmed)) && self.agreement.diverged().is_none()
+        (confirmed || mutant(Guard::SnapshotConfirmed)) && self.agreement.diverged().is_none()
     }
 
     /// A majority has had the same state as this node up to here. The log was dropped only after that.

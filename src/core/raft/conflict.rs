@@ -7,7 +7,7 @@
 //! This is no protection against old images. A node notices nothing after a restart, if it gets a later snapshot, or if the same node
 //! has led the same term in both histories.
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{EntryId, LogIndex, Moment, NodeId, Term};
 
 use super::{Agreement, Outputs, Raft};
@@ -34,7 +34,7 @@ impl Raft {
     pub(super) fn contradicts_committed(&self, entry: EntryId) -> bool {
         (LogIndex(1)..=self.commit).contains(&entry.index)
             && self.log.term(entry.index).map_or(entry.term > self.log.start().term, |own| own != entry.term)
-            && holds(Guard::CommittedKept)
+            && !mutant(Guard::CommittedKept)
     }
 
     /// The first entry of this term in the log, if it is committed, and another node than `leader` has written it. Both histories have
@@ -42,7 +42,7 @@ impl Raft {
     pub(super) fn committed_under_other_leader(&self, leader: NodeId) -> Option<LogIndex> {
         let (term, _) = self.last_leader.filter(|&(term, known)| term == self.hard_state.term && known != leader)?;
         let &(first, last_term) = self.log.term_runs().last()?;
-        (last_term == term && (LogIndex(1)..=self.commit).contains(&first) && holds(Guard::CommittedKept))
+        (last_term == term && (LogIndex(1)..=self.commit).contains(&first) && !mutant(Guard::CommittedKept))
             .then_some(first)
     }
 

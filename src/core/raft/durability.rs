@@ -8,7 +8,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{HardState, LogIndex, Moment, PersistSeq};
 
 /// A node adapts to a disk whose writes take up to this time.
@@ -81,7 +81,7 @@ impl Durability {
     pub fn on_truncated(&mut self, from: LogIndex) {
         let kept = from.prev();
         self.durable_index = self.durable_index.min(kept);
-        for batch in self.in_flight.iter_mut().filter(|_| holds(Guard::CompletionMatchesEntries)) {
+        for batch in self.in_flight.iter_mut().filter(|_| !mutant(Guard::CompletionMatchesEntries)) {
             batch.end = batch.end.min(kept);
         }
     }

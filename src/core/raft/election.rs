@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{HardState, InstanceId, LogIndex, Member, Moment, NodeId, Term};
 
 use super::transfer::CampaignReason;
@@ -123,7 +123,7 @@ impl Raft {
 
     /// The time from which on this node may campaign, since its promise has ended.
     fn free_at(&self, now: Moment) -> Moment {
-        if holds(Guard::PromiseOutlivesLink) { now.max(self.promised_until) } else { now }
+        if mutant(Guard::PromiseOutlivesLink) { now } else { now.max(self.promised_until) }
     }
 
     /// Becomes or stays a follower of `leader`, or a follower without a known leader.
@@ -189,7 +189,7 @@ impl Raft {
     /// Whether the election of this term still waits for this node's disk, or for the vote that it has just sent.
     fn is_voting(&self, now: Moment) -> bool {
         let is_in_transit = self.leader.is_none() && now < self.vote_in_transit_until;
-        (!self.is_hard_state_durable() || is_in_transit) && holds(Guard::SlowVoteAwaited)
+        (!self.is_hard_state_durable() || is_in_transit) && !mutant(Guard::SlowVoteAwaited)
     }
 
     /// This follower's term and vote have become durable. Nodes with faster disks may be asking for pre-votes already, and
@@ -301,23 +301,23 @@ impl Raft {
     /// members vote for the candidate (see `repair`).
     fn won(&self, ballot: &Ballot) -> Option<ElectionQuorum> {
         let members = self.membership.current();
-        if self.log.is_empty() && holds(Guard::FormationByAll) {
+        if self.log.is_empty() && !mutant(Guard::FormationByAll) {
             let all = |id| ballot.granted.get(&id).is_some_and(|grant| grant.log_is_empty && !grant.suspect);
             return members.voters.iter().all(|member| all(member.id)).then_some(ElectionQuorum::IntactMajority);
         }
         let granted = |member: &Member| {
-            let counts = |grant: &&Grant| member.instance == Some(grant.instance) || !holds(Guard::FormationByAll);
+            let counts = |grant: &&Grant| member.instance == Some(grant.instance) || mutant(Guard::FormationByAll);
             ballot.granted.get(&member.id).filter(counts)
         };
-        let is_intact = |grant: &&Grant| !grant.suspect || !holds(Guard::SuspectVoteApart);
+        let is_intact = |grant: &&Grant| !grant.suspect || mutant(Guard::SuspectVoteApart);
         let intact = |member: &Member| granted(member).filter(is_intact).map(|_| ());
         if quorum::reached(members, intact).is_some() {
             return Some(ElectionQuorum::IntactMajority);
         }
         let suspect = members.voters.iter().filter(|member| intact(member).is_none()).map(|member| member.id);
         let suspect: Vec<NodeId> = suspect.collect();
-        let one_is_intact = suspect.len() < members.voters.len() || !holds(Guard::IntactNodeElects);
-        let by_every_vote = self.has_every_vote(ballot) && one_is_intact && holds(Guard::EveryVoteElects);
+        let one_is_intact = suspect.len() < members.voters.len() || mutant(Guard::IntactNodeElects);
+        let by_every_vote = self.has_every_vote(ballot) && one_is_intact && !mutant(Guard::EveryVoteElects);
         by_every_vote.then_some(ElectionQuorum::AllVoters { suspect })
     }
 
@@ -331,7 +331,7 @@ impl Raft {
 
     /// Whether this node hears a working leader. If so, it does not help to replace the leader.
     fn hears_leader(&self, now: Moment) -> bool {
-        if !holds(Guard::HeardLeaderProtected) {
+        if mutant(Guard::HeardLeaderProtected) {
             return false;
         }
         match self.state {
@@ -362,7 +362,7 @@ impl Raft {
             && self.may_vote()
             && !self.hears_leader(now)
             && !self.is_voting(now)
-            && (is_covered || !holds(Guard::VoteForCompleteLog));
+            && (is_covered || mutant(Guard::VoteForCompleteLog));
         let granted = would_grant && !self.has_promised(now);
         let wait = if would_grant { self.promised_until.since(now) } else { Duration::ZERO };
         let wait_ms = u32::try_from(wait.as_micros().div_ceil(1000)).unwrap_or(u32::MAX);
@@ -471,9 +471,9 @@ impl Raft {
     fn has_vote(&self, last: (Term, LogIndex)) -> bool {
         if self.membership.is_uncounted() {
             let may_have_rejoined = last > (self.log.last_term(), self.log.last_index());
-            return may_have_rejoined && !self.membership.has_left() && holds(Guard::RejoinerVotes);
+            return may_have_rejoined && !self.membership.has_left() && !mutant(Guard::RejoinerVotes);
         }
-        self.membership.is_voter() || holds(Guard::LearnerVotes)
+        self.membership.is_voter() || !mutant(Guard::LearnerVotes)
     }
 
     fn grants(&self, now: Moment, request: &VoteRequest) -> bool {
@@ -482,14 +482,14 @@ impl Raft {
             && self.has_vote((request.last_term, request.last_index))
             && self.may_vote()
             && self.leader.is_none()
-            && (self.is_vote_free_for(request) || !holds(Guard::VoteOnce))
-            && (self.log.is_covered_by(request.last_index, request.last_term) || !holds(Guard::VoteForCompleteLog))
+            && (self.is_vote_free_for(request) || mutant(Guard::VoteOnce))
+            && (self.log.is_covered_by(request.last_index, request.last_term) || mutant(Guard::VoteForCompleteLog))
     }
 
     /// Whether this node has voted for nobody else in its term. Two directories may campaign under one id. After a restart, the
     /// node no longer knows which of them has got its vote, and repeats the vote for neither.
     fn is_vote_free_for(&self, request: &VoteRequest) -> bool {
-        let is_same_directory = self.voted_directory == Some(request.instance) || !holds(Guard::VoteForOneDirectory);
+        let is_same_directory = self.voted_directory == Some(request.instance) || mutant(Guard::VoteForOneDirectory);
         self.hard_state.vote.is_none_or(|vote| vote == request.from && is_same_directory)
     }
 

@@ -7,7 +7,7 @@
 //! Acknowledgements and the commit index cover only this prefix. After it, the log may still have entries from another
 //! leader.
 
-use raftkv_base::guard::{Guard, asserting, holds};
+use raftkv_base::guard::{Guard, asserting, mutant};
 use raftkv_base::{Entry, EntryId, EntryKind, LogIndex, Members, Moment, NodeId, Role, Space, Term};
 
 use super::{Body, COUNTER_MAX, Check, Outputs, Raft, RoleState};
@@ -25,7 +25,7 @@ impl Append {
     /// Whether a leader in `term` could have sent this append. It comes from the network, and the code below relies on
     /// this check.
     fn is_intact(&self, term: Term) -> bool {
-        if !holds(Guard::AppendChecked) {
+        if mutant(Guard::AppendChecked) {
             return true;
         }
         let (mut index, mut last_term) = (self.prev_index, self.prev_term);
@@ -151,7 +151,7 @@ impl Raft {
     /// then has. These are all of them, unless the disk is full.
     fn append_unknown(&mut self, now: Moment, mut entries: Vec<Entry>, out: &mut Outputs) -> usize {
         let sent = entries.len();
-        let is_known = |entry: &&Entry| self.log.matches(entry.index, entry.term) && holds(Guard::LateAppendKeepsLog);
+        let is_known = |entry: &&Entry| self.log.matches(entry.index, entry.term) && !mutant(Guard::LateAppendKeepsLog);
         let known = entries.iter().take_while(is_known).count();
         let unknown = entries.split_off(known);
         entries.iter().for_each(|entry| self.offer(entry, out));
@@ -174,7 +174,7 @@ impl Raft {
 
     pub(super) fn truncate(&mut self, from: LogIndex, out: &mut Outputs) {
         assert!(
-            from > self.commit || !holds(Guard::CommittedKept) || !asserting(),
+            from > self.commit || mutant(Guard::CommittedKept) || !asserting(),
             "entry {from} is replaced, but entries up to {} are committed",
             self.commit
         );

@@ -31,7 +31,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{EntryId, InstanceId, LogIndex, Members, Moment, NodeId, PersistSeq, Term};
 
 use super::progress::Progress;
@@ -164,8 +164,8 @@ impl Raft {
         let has_help = !self.is_snapshot_overdue() && !self.lends_log();
         let lacks_beginning = self.lacks_state() && self.install.needed.is_some() && has_help;
         let beginning = lacks_beginning.then_some(self.log.start().index);
-        let lost = self.install.replaces_loss.filter(|_| holds(Guard::InstallDurable)).map(|(_, intact)| intact);
-        let missing = self.repair.intact_until().filter(|_| holds(Guard::AckBeforeMissing));
+        let lost = self.install.replaces_loss.filter(|_| !mutant(Guard::InstallDurable)).map(|(_, intact)| intact);
+        let missing = self.repair.intact_until().filter(|_| !mutant(Guard::AckBeforeMissing));
         [beginning, lost, missing].into_iter().flatten().min()
     }
 
@@ -255,7 +255,7 @@ impl Raft {
 
     /// A peer asks for a part of a snapshot. If this node's state is wrong, so may be its snapshots.
     pub(super) fn on_snapshot_wanted(&self, wanted: SnapshotRead, out: &mut Outputs) {
-        if self.agreement.diverged().is_none() || !holds(Guard::WrongStateKept) {
+        if self.agreement.diverged().is_none() || mutant(Guard::WrongStateKept) {
             out.snapshot_reads.push(wanted);
         }
     }
@@ -325,8 +325,8 @@ impl Raft {
         }
         let is_of = |source: &&Source| source.from == from && source.last == part.last;
         let begun = needed.source.as_ref().filter(is_of).map(|source| source.stored);
-        let is_next = part.offset == begun.unwrap_or(0) || !holds(Guard::SnapshotPartsInOrder);
-        let is_late = part.last.index < needed.at_least.max(wrong_until) && holds(Guard::SnapshotNotOlder);
+        let is_next = part.offset == begun.unwrap_or(0) || mutant(Guard::SnapshotPartsInOrder);
+        let is_late = part.last.index < needed.at_least.max(wrong_until) && !mutant(Guard::SnapshotNotOlder);
         if !is_next || is_late || part.last.index.0 > COUNTER_MAX {
             return;
         }
@@ -406,7 +406,7 @@ impl Raft {
             let why = format!("a snapshot up to entry {} of term {} replaces its state", last.index, last.term);
             self.become_follower(now, last.term.max(self.hard_state.term), None, why, out);
         }
-        let replaces_log = !self.log.matches(last.index, last.term) && holds(Guard::OtherLogReplaced);
+        let replaces_log = !self.log.matches(last.index, last.term) && !mutant(Guard::OtherLogReplaced);
         if replaces_log {
             let from = self.commit.next();
             self.durability.on_truncated(from);

@@ -39,7 +39,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{LogIndex, Member, Moment, NodeId, lowered};
 
 use super::{Raft, RoleState, quorum};
@@ -61,7 +61,7 @@ impl LeaderLeaseConfig {
 
     /// The part of a promise that the leader can use, even if the follower's clock is faster.
     fn less_drift(&self, promise: Duration) -> Duration {
-        let counted = if !holds(Guard::LeaseWithDrift) { 100 } else { 100_u32.saturating_sub(self.drift_percent) };
+        let counted = if mutant(Guard::LeaseWithDrift) { 100 } else { 100_u32.saturating_sub(self.drift_percent) };
         promise * counted / 100
     }
 }
@@ -94,7 +94,7 @@ impl Raft {
         let never_had_leader = self.hard_state.term.0 == 1 && self.config.instance.comes_from_takeover();
         let owes_nothing =
             (is_new || never_had_leader || self.membership.was_always_alone()) && !self.repair.is_suspect();
-        if !owes_nothing && holds(Guard::PromiseRemembered) {
+        if !owes_nothing && !mutant(Guard::PromiseRemembered) {
             self.promised_until = now + self.config.promise_max;
         }
     }
@@ -113,8 +113,8 @@ impl Raft {
 
     /// Whether this node has promised to help no other node to lead.
     pub(super) fn has_promised(&self, now: Moment) -> bool {
-        let is_kept = !self.leader_is_gone || holds(Guard::PromiseOutlivesLink);
-        now < self.promised_until && is_kept && holds(Guard::PromiseKept)
+        let is_kept = !self.leader_is_gone || !mutant(Guard::PromiseOutlivesLink);
+        now < self.promised_until && is_kept && !mutant(Guard::PromiseKept)
     }
 
     // ---- the leader's lease ----------------------------------------------------------------------------------
@@ -152,13 +152,13 @@ impl Raft {
     pub fn lease_until(&self, known: LogIndex) -> Option<Moment> {
         let RoleState::Leader(leading) = &self.state else { return None };
         self.config.lease?;
-        if leading.has_transferred && holds(Guard::LeaseEndsWithTransfer) {
+        if leading.has_transferred && !mutant(Guard::LeaseEndsWithTransfer) {
             return None; // the successor may be elected at any time, despite all promises
         }
-        let knows_earlier = known >= leading.first_index || !holds(Guard::LeaseAfterNoop);
-        let is_current = knows_earlier && (known >= self.commit || !holds(Guard::LeaseAfterCommitted));
+        let knows_earlier = known >= leading.first_index || mutant(Guard::LeaseAfterNoop);
+        let is_current = knows_earlier && (known >= self.commit || mutant(Guard::LeaseAfterCommitted));
         let is_intact = !self.repair.is_suspect() && self.agreement.diverged().is_none();
-        if !is_current || (!is_intact && holds(Guard::LeaseOnlyIfIntact)) {
+        if !is_current || (!is_intact && !mutant(Guard::LeaseOnlyIfIntact)) {
             return None;
         }
         quorum::reached(self.membership.current(), |member: &Member| {

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::iter;
 use std::sync::Arc;
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{Entry, EntryKind, InstanceId, LogIndex, Member, Members, NodeId, NodeOption, OptionNames};
 
 use super::Config;
@@ -111,7 +111,7 @@ impl Membership {
     }
 
     pub fn on_truncated(&mut self, from: LogIndex) {
-        if holds(Guard::CutMembersForgotten) {
+        if !mutant(Guard::CutMembersForgotten) {
             self.history.retain(|(index, _)| *index < from);
         }
     }
@@ -150,7 +150,7 @@ impl Membership {
     /// A member says that this node is no member since the committed entry at `at`. That holds only if this node was a member
     /// before: it never becomes one again.
     pub fn on_removed(&mut self, at: LogIndex) {
-        if self.was_member() && at >= self.latest() && holds(Guard::RemovedNeverLeads) {
+        if self.was_member() && at >= self.latest() && !mutant(Guard::RemovedNeverLeads) {
             self.removed_at = Some(at);
         }
     }
@@ -158,7 +158,7 @@ impl Membership {
     /// Whether the log assigns `id` to another data directory than `instance`.
     pub fn is_foreign_instance(&self, id: NodeId, instance: InstanceId) -> bool {
         let recorded = self.history.last().and_then(|(_, members)| members.get(id));
-        recorded.is_some_and(|member| member.instance != Some(instance)) && holds(Guard::OtherInstanceUncounted)
+        recorded.is_some_and(|member| member.instance != Some(instance)) && !mutant(Guard::OtherInstanceUncounted)
     }
 
     /// Whether this node has a vote according to the latest entry. Learners, and nodes with an unknown directory, follow
@@ -174,11 +174,11 @@ impl Membership {
         let is_own = |member: &Member| {
             member.id == self.id
                 && (member.instance.is_none_or(|instance| instance == self.instance)
-                    || !holds(Guard::OtherInstanceUncounted))
+                    || mutant(Guard::OtherInstanceUncounted))
         };
         let later = self.history.iter().filter(|(index, _)| *index > commit).map(|(_, members)| members);
         let mut known = iter::once(self.committed(commit)).chain(later);
-        let awaits_rejoin = self.current().is_rejoining(self.id) && holds(Guard::RejoinerAwaitsChange);
+        let awaits_rejoin = self.current().is_rejoining(self.id) && !mutant(Guard::RejoinerAwaitsChange);
         !self.is_uncounted() && !awaits_rejoin && known.any(|members| members.voting().any(is_own))
     }
 

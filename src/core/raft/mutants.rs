@@ -3,7 +3,7 @@
 //!
 //! A bug that needs the private items of a module stays there, in a function whose name begins with `mutant_`.
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{LogIndex, Moment, PersistSeq, Term};
 
 use super::transfer::CampaignReason;
@@ -12,7 +12,7 @@ use super::{Body, LeaderLeaseConfig, Message, MessageHeader, Outputs, Raft};
 impl Raft {
     /// Takes the whole log for durable or verified, instead of the part up to `index`.
     pub(super) fn mutant_end_of_log(&self, guard: Guard, index: LogIndex) -> LogIndex {
-        if holds(guard) { index } else { self.log.last_index() }
+        if mutant(guard) { self.log.last_index() } else { index }
     }
 
     pub(super) fn mutant_commit_recovered_log(&mut self) {
@@ -21,7 +21,7 @@ impl Raft {
 
     /// Returns whether the node has begun an election without a pre-vote.
     pub(super) fn mutant_skip_pre_vote(&mut self, now: Moment, out: &mut Outputs) -> bool {
-        if holds(Guard::PreVoteFirst) {
+        if !mutant(Guard::PreVoteFirst) {
             return false;
         }
         self.leader = None;
@@ -30,7 +30,7 @@ impl Raft {
     }
 
     pub(super) fn mutant_count_unsynced_vote(&mut self, now: Moment, out: &mut Outputs) {
-        if !holds(Guard::VoteRequestAfterDurable) {
+        if mutant(Guard::VoteRequestAfterDurable) {
             self.count_own_vote(now, out);
         }
     }
@@ -38,42 +38,42 @@ impl Raft {
 
 /// Keeps a pre-candidate from learning that its term is outdated.
 pub(super) fn hide_later_term(mut header: MessageHeader, proposed: Term) -> MessageHeader {
-    if !holds(Guard::PreVoteTermNamed) {
+    if mutant(Guard::PreVoteTermNamed) {
         header.term = header.term.min(Term(proposed.0.saturating_sub(1)));
     }
     header
 }
 
 pub(super) fn complete_all_persists(completed: PersistSeq, last_queued: PersistSeq) -> PersistSeq {
-    if holds(Guard::CompletionCoversItsPart) { completed } else { last_queued }
+    if mutant(Guard::CompletionCoversItsPart) { last_queued } else { completed }
 }
 
 pub(super) fn acknowledge_unsynced_install(accepted: Option<&Message>, out: &mut Outputs) {
-    if !holds(Guard::InstallDurable) {
+    if mutant(Guard::InstallDurable) {
         out.send.extend(accepted.cloned());
     }
 }
 
 pub(super) fn leaves_before_sync(message: &Message) -> bool {
     match message.body {
-        Body::Vote { .. } => !holds(Guard::VoteRequestAfterDurable),
-        Body::VoteReply { .. } => !holds(Guard::VoteAfterDurable),
-        _ => !holds(Guard::AckAfterDurable),
+        Body::Vote { .. } => mutant(Guard::VoteRequestAfterDurable),
+        Body::VoteReply { .. } => mutant(Guard::VoteAfterDurable),
+        _ => mutant(Guard::AckAfterDurable),
     }
 }
 
 pub(super) fn assume_full_promise(granted_ms: u32, lease: LeaderLeaseConfig) -> u32 {
-    if holds(Guard::GivenPromiseBelieved) { granted_ms } else { lease.promise_ms() }
+    if mutant(Guard::GivenPromiseBelieved) { lease.promise_ms() } else { granted_ms }
 }
 
 pub(super) fn start_lease_at_reply(sent_at: Option<Moment>, now: Moment) -> Option<Moment> {
-    if holds(Guard::LeaseFromRequest) { sent_at } else { Some(now) }
+    if mutant(Guard::LeaseFromRequest) { Some(now) } else { sent_at }
 }
 
 pub(super) fn assume_quorum(echoed_round: Option<u64>, latest_round: u64) -> Option<u64> {
-    if holds(Guard::ReadWithQuorum) { echoed_round } else { Some(latest_round) }
+    if mutant(Guard::ReadWithQuorum) { Some(latest_round) } else { echoed_round }
 }
 
 pub(super) fn ignore_read_index(index: LogIndex) -> LogIndex {
-    if holds(Guard::FollowerReadsApplied) { index } else { LogIndex::ZERO }
+    if mutant(Guard::FollowerReadsApplied) { LogIndex::ZERO } else { index }
 }

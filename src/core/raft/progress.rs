@@ -20,7 +20,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{Entry, InstanceId, LogIndex, Member, Moment, Space};
 
 use super::Config;
@@ -129,7 +129,7 @@ impl Progress {
 
     /// Whether the peer counts in quorums: its data directory must be the one in the log.
     pub fn counts(&self, member: &Member) -> bool {
-        self.instance.is_some() && (self.instance == member.instance || !holds(Guard::OtherInstanceUncounted))
+        self.instance.is_some() && (self.instance == member.instance || mutant(Guard::OtherInstanceUncounted))
     }
 
     /// Entries in flight may be lost. Asks the peer whether it has them before anything else is sent. The leader has

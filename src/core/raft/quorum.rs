@@ -4,14 +4,14 @@
 //! reached. During a change of membership, this takes a majority of the old members and a majority of the new ones
 //! (dissertation, section 4.3). Learners never count. Neither does a directory that a rejoin replaces (see `changes`).
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{Member, Members};
 
 /// The highest value that a majority of the voters has reached. If there are outgoing voters, a majority of them must
 /// have reached it, too. `value` returns `None` for a member that does not count. Without voters, the result is `None`.
 pub(super) fn reached<T: Ord>(members: &Members, value: impl Fn(&Member) -> Option<T>) -> Option<T> {
     let incoming = reached_in(&members.voters, &value)?;
-    if !members.is_joint() || !holds(Guard::BothMajorities) {
+    if !members.is_joint() || mutant(Guard::BothMajorities) {
         return Some(incoming);
     }
     Some(incoming.min(reached_by_outgoing(members, &value)?))
@@ -24,7 +24,7 @@ pub(super) fn reached_without_outgoing<T: Ord>(members: &Members, value: impl Fn
 
 #[cold]
 fn reached_by_outgoing<T: Ord>(members: &Members, value: &impl Fn(&Member) -> Option<T>) -> Option<T> {
-    let is_replaced = |member: &Member| members.is_rejoining(member.id) && holds(Guard::ReplacedDirectoryUncounted);
+    let is_replaced = |member: &Member| members.is_rejoining(member.id) && !mutant(Guard::ReplacedDirectoryUncounted);
     reached_in(&members.outgoing, &|member| if is_replaced(member) { None } else { value(member) })
 }
 

@@ -39,7 +39,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{LogIndex, Moment, NodeId, Term};
 
 use super::reads::Reader;
@@ -78,7 +78,7 @@ struct ReadIndexRequest {
 impl ReadIndexRequests {
     pub fn new(first_token: u64) -> ReadIndexRequests {
         ReadIndexRequests {
-            token: if !holds(Guard::ReadIndexNumberedOn) { 0 } else { first_token >> 1 },
+            token: if mutant(Guard::ReadIndexNumberedOn) { 0 } else { first_token >> 1 },
             asked: VecDeque::new(),
             waiting: Vec::new(),
             named: (Term::ZERO, LogIndex::ZERO),
@@ -152,7 +152,7 @@ impl Raft {
     fn mutant_join_earlier_request(&mut self) {
         let requests = &mut self.read_index_requests;
         if let Some(request) = requests.asked.back_mut()
-            && !holds(Guard::ReadAsksAnew)
+            && mutant(Guard::ReadAsksAnew)
         {
             request.reads.extend(requests.waiting.pop());
         }
@@ -237,7 +237,7 @@ impl Raft {
             return self.on_commit_named(term, index);
         }
         let requests = &self.read_index_requests;
-        let is_of_now = requests.asks() == Some((term, from)) || !holds(Guard::ReadIndexOfThisTerm);
+        let is_of_now = requests.asks() == Some((term, from)) || mutant(Guard::ReadIndexOfThisTerm);
         let position = token.wrapping_sub(requests.token);
         if position >= requests.asked.len() as u64 || !is_of_now {
             return;

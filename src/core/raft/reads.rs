@@ -27,7 +27,7 @@
 
 use std::collections::VecDeque;
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{InstanceId, LogIndex, Member, Moment, NodeId, Term};
 
 use super::read_index::READ_INDEX_REQUESTS_MAX;
@@ -84,12 +84,12 @@ impl Raft {
     /// Whether a request that `peer` has sent in `term` proves the lead, so that its read index is the commit index.
     pub fn is_lead_proven_by(&self, (peer, instance): (NodeId, InstanceId), term: Term) -> bool {
         let RoleState::Leader(leading) = &self.state else { return false };
-        let has_committed = self.commit >= leading.first_index || !holds(Guard::ReadAfterNoop);
+        let has_committed = self.commit >= leading.first_index || mutant(Guard::ReadAfterNoop);
         let is_asker = |member: &Member| {
-            member.id == peer && (member.instance == Some(instance) || !holds(Guard::AskerOfItsDirectory))
+            member.id == peer && (member.instance == Some(instance) || mutant(Guard::AskerOfItsDirectory))
         };
         let counts = |member: &Member| (member.id == self.config.id || is_asker(member)).then_some(());
-        (term == self.hard_state.term || !holds(Guard::AskerOfThisTerm))
+        (term == self.hard_state.term || mutant(Guard::AskerOfThisTerm))
             && has_committed
             && !leading.lends_log
             && quorum::reached(self.membership.current(), counts).is_some()
@@ -111,7 +111,7 @@ impl Raft {
         if !leading.peers.contains_key(&from) || leading.reads.iter().any(|read| read.reader == reader) {
             return;
         }
-        if is_proven || !holds(Guard::ReadIndexProven) {
+        if is_proven || mutant(Guard::ReadIndexProven) {
             return reader.tell(header, self.commit, out);
         }
         let mut newest_first = (0..leading.reads.len()).rev().filter(|at| leading.reads[*at].reader.is_of(from));
@@ -125,7 +125,7 @@ impl Raft {
     pub(super) fn open_round(&mut self, readers: impl IntoIterator<Item = Reader>, out: &mut Outputs) {
         let RoleState::Leader(leading) = &mut self.state else { return };
         leading.round += 1;
-        let floor = if !holds(Guard::ReadAfterNoop) { LogIndex::ZERO } else { leading.first_index };
+        let floor = if mutant(Guard::ReadAfterNoop) { LogIndex::ZERO } else { leading.first_index };
         let (round, index) = (leading.round, self.commit.max(floor));
         leading.reads.extend(readers.into_iter().map(|reader| Pending { reader, round, index }));
         self.send_heartbeats(out);
@@ -136,7 +136,7 @@ impl Raft {
     pub(super) fn maybe_finish_reads(&mut self, out: &mut Outputs) {
         let header = self.header();
         let RoleState::Leader(leading) = &mut self.state else { return };
-        let has_committed = self.commit >= leading.first_index || !holds(Guard::ReadAfterNoop);
+        let has_committed = self.commit >= leading.first_index || mutant(Guard::ReadAfterNoop);
         if leading.reads.is_empty() || !has_committed {
             return;
         }

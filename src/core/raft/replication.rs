@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{Entry, EntryKind, InstanceId, LogIndex, Member, Moment, NodeId, Space, Step, Term};
 
 use super::election::{Ballot, ElectionQuorum};
@@ -296,7 +296,7 @@ impl Raft {
         let RoleState::Leader(leading) = &self.state else { return };
         if leading.peers.get(&peer).is_some_and(|progress| progress.mode == Mode::Snapshot)
             && self.membership.gets_log(peer, self.commit)
-            && holds(Guard::DroppedLogNamed)
+            && !mutant(Guard::DroppedLogNamed)
         {
             out.send.push(self.header().message(peer, Body::LogDropped { start: self.log.start().index }));
         }

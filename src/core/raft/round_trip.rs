@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use raftkv_base::Moment;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 
 use crate::limits::ADAPTIVE_TIMEOUT_MAX;
 
@@ -36,7 +36,7 @@ impl RoundTrip {
 
     /// Zero before the second result. No cluster works with a round trip above the longest election timeout, so more does not count.
     pub fn time(&self, election_timeout_max: Duration) -> Duration {
-        if !holds(Guard::DistanceAllowed) {
+        if mutant(Guard::DistanceAllowed) {
             return Duration::ZERO;
         }
         self.samples[0].min(self.samples[1]).min(ADAPTIVE_TIMEOUT_MAX.max(election_timeout_max))

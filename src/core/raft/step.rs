@@ -1,7 +1,7 @@
 //! Passes each input, message and event of the disk to its handler. A message with a later term makes the node a
 //! follower here, before its handler runs.
 
-use raftkv_base::guard::{Guard, asserting, holds};
+use raftkv_base::guard::{Guard, asserting, mutant};
 use raftkv_base::{Moment, NodeId};
 
 use super::{
@@ -119,7 +119,7 @@ impl Raft {
             _ if term < self.hard_state.term => {}
             Body::ReadIndex { token } => self.on_read_index(now, sender, (term, token), out),
             Body::VoteReply { candidate: Some(asker), .. }
-                if asker != self.config.instance && holds(Guard::VoteNamesCandidate) => {}
+                if asker != self.config.instance && !mutant(Guard::VoteNamesCandidate) => {}
             Body::VoteReply { granted, log_is_empty, suspect, .. } => {
                 self.on_vote_reply(now, from, election::VoteResponse { granted, instance, log_is_empty, suspect }, out)
             }

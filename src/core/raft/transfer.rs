@@ -20,7 +20,7 @@
 
 use std::cmp::Reverse;
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{LogIndex, Member, Moment, NodeId, Term};
 
 use super::progress::Mode;
@@ -79,7 +79,7 @@ impl Raft {
             () if self.membership.current().is_rejoining(id) => Some("its rejoin is not complete yet"),
             () if !is_heard => Some("it does not answer"),
             () if progress.went_back_from.is_some() => Some("it runs on an old copy of its data directory"),
-            () if progress.mode != Mode::Replicate && holds(Guard::SuccessorCurrent) => {
+            () if progress.mode != Mode::Replicate && !mutant(Guard::SuccessorCurrent) => {
                 Some("it does not have all the data yet")
             }
             () if progress.space > self.space => Some("its disk has less room than that of the leader"),
@@ -115,8 +115,8 @@ impl Raft {
         };
         let hung_at_index = *leading.hung_at_index.get_or_insert(self.log.last_index());
         let RoleState::Leader(leading) = &self.state else { return None };
-        let can_elect = self.other_disks_hold(now, leading, hung_at_index) || !holds(Guard::HungLeaderAwaitsDisks);
-        (can_elect && !self.is_cluster_full(now, leading) && holds(Guard::HungDiskStepsDown))
+        let can_elect = self.other_disks_hold(now, leading, hung_at_index) || mutant(Guard::HungLeaderAwaitsDisks);
+        (can_elect && !self.is_cluster_full(now, leading) && !mutant(Guard::HungDiskStepsDown))
             .then(|| format!("its own disk has not answered for {} ms", stall.as_millis()))
     }
 
@@ -147,7 +147,7 @@ impl Raft {
         }
         let most = self.config.election_timeout_max;
         match silence {
-            _ if !holds(Guard::MajorityLeads) => None,
+            _ if mutant(Guard::MajorityLeads) => None,
             Some(_) if now < leading.answers_due => None,
             Some(silence) if silence < most + self.delays.extra(most) => None,
             Some(_) if self.has_majority_with_backlogged(now) => None,
@@ -196,7 +196,7 @@ impl Raft {
         let Some((term, last)) = self.told_to_lead else { return };
         if term != self.hard_state.term || self.leader.is_none() {
             self.told_to_lead = None; // another leader may lead by now
-        } else if self.log.matches(last.index, last.term) || !holds(Guard::SuccessorCurrent) {
+        } else if self.log.matches(last.index, last.term) || mutant(Guard::SuccessorCurrent) {
             self.told_to_lead = None;
             if self.may_campaign(now) {
                 self.leader = None;

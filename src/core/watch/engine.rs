@@ -21,7 +21,7 @@ use raftkv_api::access::AccessMode;
 use raftkv_api::{
     Answer, CapacityLimit, Error, ErrorCode, IfNotLeading, Outcome, Reply, Request, WatchPoll, WatchSetCall,
 };
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{POLL_WAIT_MAX, SCAN_VISITS_MAX};
 use raftkv_base::{Moment, Revision, lowered};
 use raftkv_interthread::SharedState;
@@ -471,7 +471,7 @@ impl WatchEngine {
 ///
 /// Without this move, the poll would fail as soon as the node trims the poll's old start revision from the history.
 fn skip_to(poll: &mut Poll, revision: Revision, connection_sets: &mut ConnectionSets) {
-    if !holds(Guard::PollFollowsRevision) {
+    if mutant(Guard::PollFollowsRevision) {
         return;
     }
     match &mut poll.kind {

@@ -5,7 +5,7 @@
 //! *watch set*, which holds many watches of one connection.
 
 use raftkv_api::{Request, WatchPoll, WatchSetCall};
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_interthread::events::{FromNet, Origin};
 
 /// The receiver of a message.
@@ -35,7 +35,7 @@ impl WatchRoute {
     pub fn of(event: FromNet) -> WatchRoute {
         match event {
             FromNet::Request { origin, request: Request::Changes(poll), .. }
-                if poll.waits() || !holds(Guard::WatchNowConfirmed) =>
+                if poll.waits() || mutant(Guard::WatchNowConfirmed) =>
             {
                 WatchRoute::Engine(origin, EngineRequest::Poll(poll))
             }

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftkv_api::{Change, ChangePage, Error, PageEncodings, SetId, WatchPoll};
 use raftkv_base::Revision;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_interthread::memory_shares::MemoryShares;
 use raftkv_interthread::reads::{Permit, revision_error};
 
@@ -55,7 +55,7 @@ impl PollSelection {
     fn of(poll: &WatchPoll, set: SetId) -> PollSelection {
         PollSelection {
             set,
-            from: poll.watch.from.filter(|_| holds(Guard::SharedPageFits)),
+            from: poll.watch.from.filter(|_| !mutant(Guard::SharedPageFits)),
             options: [poll.watch.with_previous, poll.with_leases, poll.only_signals],
             from_key: (!poll.from_key.is_empty()).then(|| poll.from_key[..].into()),
         }

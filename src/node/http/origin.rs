@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 
 use super::page;
 use super::port::Site;
@@ -95,7 +95,7 @@ fn takes_any_host(request: &HttpRequest, site: &Site) -> bool {
 
 pub fn check(request: &HttpRequest, site: &Site) -> Result<(), HttpError> {
     let authority = authority_of(request);
-    if !has_own_host(request, site) && !takes_any_host(request, site) && holds(Guard::HostChecked) {
+    if !has_own_host(request, site) && !takes_any_host(request, site) && !mutant(Guard::HostChecked) {
         let has_list = site.rules.hosts == HostRule::Listed;
         let kind = if has_list { RefusalKind::UnlistedHost } else { RefusalKind::ForeignHost };
         return Err(refuse(kind, request, site));
@@ -106,11 +106,11 @@ pub fn check(request: &HttpRequest, site: &Site) -> Result<(), HttpError> {
     let is_direct = |from: &str| from == "same-origin" || from == "none" || request.path == "/";
     let is_own_page =
         request.header("origin").is_none_or(is_same) && request.header("sec-fetch-site").is_none_or(is_direct);
-    if !is_own_page && allowed_origin(request, site).is_none() && holds(Guard::OriginChecked) {
+    if !is_own_page && allowed_origin(request, site).is_none() && !mutant(Guard::OriginChecked) {
         return Err(refuse(RefusalKind::ForeignOrigin, request, site));
     }
     let needs_header = !request.only_reads() && request.path.starts_with("/v1/");
-    if needs_header && request.header("x-raftkv").is_none() && holds(Guard::WriteHeaderRequired) {
+    if needs_header && request.header("x-raftkv").is_none() && !mutant(Guard::WriteHeaderRequired) {
         return Err(refuse(RefusalKind::MissingWriteHeader, request, site));
     }
     Ok(())

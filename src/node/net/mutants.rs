@@ -7,7 +7,7 @@ use std::cell::Cell;
 use std::io;
 
 use raftkv_base::Moment;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 
 thread_local! {
     static TURN_BEGAN: Cell<Moment> = const { Cell::new(Moment::ZERO) };
@@ -15,7 +15,7 @@ thread_local! {
 
 /// An event loop begins a turn, before it takes any request.
 pub fn begin_turn(clock: impl FnOnce() -> Moment) {
-    if !holds(Guard::ClockAfterRequest) {
+    if mutant(Guard::ClockAfterRequest) {
         TURN_BEGAN.set(clock());
     }
 }
@@ -23,15 +23,15 @@ pub fn begin_turn(clock: impl FnOnce() -> Moment) {
 /// The bug: a read checks the leader lease against the time at which the loop's turn began, instead of the current
 /// time.
 pub fn lease_time(clock: impl FnOnce() -> Moment) -> Moment {
-    if holds(Guard::ClockAfterRequest) { clock() } else { TURN_BEGAN.get() }
+    if mutant(Guard::ClockAfterRequest) { TURN_BEGAN.get() } else { clock() }
 }
 
 /// The bug: the node sends the answers to reads although its leader lease has ended.
 pub fn confirmation_time(now: Moment) -> Moment {
-    if holds(Guard::UnconfirmedReadsWithdrawn) { now } else { Moment::ZERO }
+    if mutant(Guard::UnconfirmedReadsWithdrawn) { Moment::ZERO } else { now }
 }
 
 /// The bug: a failed write to one client makes the event loop panic.
 pub fn on_broken_write(error: &io::Error) {
-    assert!(holds(Guard::BrokenWriteCloses), "{error}");
+    assert!(!mutant(Guard::BrokenWriteCloses), "{error}");
 }

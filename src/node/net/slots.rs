@@ -8,7 +8,7 @@
 
 use std::marker::PhantomData;
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_interthread::events::{ConnectionId, RequestHandle};
 
 pub trait SlotId: Copy {
@@ -54,7 +54,7 @@ struct Slot<T> {
 
 impl<T> Slot<T> {
     fn is_of(&self, id: impl SlotId) -> bool {
-        self.generation == id.generation() || !holds(Guard::GenerationCompared)
+        self.generation == id.generation() || mutant(Guard::GenerationCompared)
     }
 }
 

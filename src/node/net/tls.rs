@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use parking_lot::Mutex;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{TLS_RELOAD_INTERVAL, WARNING_PAUSE};
 use raftkv_interthread::events::ConnectionId;
 use raftkv_interthread::users::unverified_peers::UnverifiedPeers;
@@ -142,7 +142,7 @@ impl TlsPolicy {
         let is_crowded = || counts.values().sum::<usize>() >= connections_max / 2;
         if count >= connections_max.div_ceil(UNAUTHENTICATED_SHARES)
             && is_crowded()
-            && holds(Guard::UnauthenticatedShare)
+            && !mutant(Guard::UnauthenticatedShare)
         {
             return Err(io::Error::new(
                 io::ErrorKind::QuotaExceeded,
@@ -233,7 +233,7 @@ impl CertificateChecks {
         let is_unchanged = |with: &[Arc<Trust>]| trusts().zip(with).all(|(trust, with)| Arc::ptr_eq(with, &trust));
         let is_current =
             self.checked.as_ref().is_some_and(|(with, at)| is_unchanged(with) && now < *at + TLS_RECHECK_INTERVAL);
-        if !is_current && self.unchecked.is_empty() && holds(Guard::OpenConnectionsRechecked) {
+        if !is_current && self.unchecked.is_empty() && !mutant(Guard::OpenConnectionsRechecked) {
             self.checked = Some((trusts().collect(), now));
             self.unchecked = open();
         }

@@ -4,7 +4,7 @@ use raftkv_api::access::AccessChange;
 use raftkv_api::protobuf::{decode_envelope, encode_envelope, version_of_envelope};
 use raftkv_api::{Command, CommandKind, Envelope, Instruction, LogPage, Routine};
 use raftkv_auth::Access;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::FETCH_BYTES_MAX;
 use raftkv_base::{Entry, EntryKind, LogIndex, lowered};
 
@@ -45,7 +45,7 @@ pub fn blank_signing_keys(entries: &mut [Entry]) {
     let changes_access = |entry: &&mut Entry| {
         entry.kind == EntryKind::Commands && Envelope::changes_access(version_of_envelope(&entry.data))
     };
-    for entry in entries.iter_mut().filter(changes_access).filter(|_| holds(Guard::SigningKeyBlank)) {
+    for entry in entries.iter_mut().filter(changes_access).filter(|_| !mutant(Guard::SigningKeyBlank)) {
         let mut envelope = decode_envelope(entry.data.clone()).expect("the node has applied the entry");
         if envelope.commands.iter().any(sets_signing_key) {
             let blank = Routine::new(AccessChange::SetSigningKey(Access::blank_signing_key()).into());

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raftkv_api::{CommandKind, Leader, Reply};
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{LogIndex, Revision, Term, whole_ms};
 
 use crate::cluster::ClusterState;
@@ -16,7 +16,7 @@ use crate::writes::proposal::Proposal;
 
 /// Returns whether the bug is planted.
 pub fn expire_by_own_clock(state: &StateMachine, now_ms: u64) -> bool {
-    if holds(Guard::ExpiryByEntry) {
+    if !mutant(Guard::ExpiryByEntry) {
         return false;
     }
     let store = &mut state.shared().served.write().store;
@@ -27,7 +27,7 @@ pub fn expire_by_own_clock(state: &StateMachine, now_ms: u64) -> bool {
 
 /// Returns whether the bug is planted.
 pub fn trim_without_entry(state: &StateMachine, oldest: Revision) -> bool {
-    if holds(Guard::TrimByEntry) {
+    if !mutant(Guard::TrimByEntry) {
         return false;
     }
     state.shared().served.write().store.apply(&CommandKind::Trim { oldest }.into());
@@ -35,14 +35,14 @@ pub fn trim_without_entry(state: &StateMachine, oldest: Revision) -> bool {
 }
 
 pub fn late_timestamp_ms(state: &StateMachine, deadline_ms: u64) -> Option<u64> {
-    if !holds(Guard::TimeInLog) {
+    if mutant(Guard::TimeInLog) {
         return Some(deadline_ms);
     }
-    (!holds(Guard::ExpiryWhenDue)).then(|| state.applied_time_ms() + whole_ms(TIMESTAMP_INTERVAL_MAX))
+    mutant(Guard::ExpiryWhenDue).then(|| state.applied_time_ms() + whole_ms(TIMESTAMP_INTERVAL_MAX))
 }
 
 pub fn refuse_truncated_writes(cluster: &ClusterState, pending: &mut PendingWrites, effects: &mut Effects) {
-    if !holds(Guard::ReplacedIsUnknown) {
+    if mutant(Guard::ReplacedIsUnknown) {
         for recipient in pending.take_superseded(LogIndex::ZERO, Term(u64::MAX)) {
             effects.reply(recipient, reply::write_replaced(cluster.id(), cluster.leader()));
         }
@@ -50,7 +50,7 @@ pub fn refuse_truncated_writes(cluster: &ClusterState, pending: &mut PendingWrit
 }
 
 pub fn decide_conditions_early(state: &StateMachine, proposals: &mut [Proposal]) {
-    if holds(Guard::ConditionAtApply) {
+    if !mutant(Guard::ConditionAtApply) {
         return;
     }
     proposals.iter_mut().for_each(Proposal::decode);
@@ -64,5 +64,5 @@ pub fn decide_conditions_early(state: &StateMachine, proposals: &mut [Proposal])
 }
 
 pub fn expired_write_as_timeout(leader: &Option<Leader>) -> Option<Reply> {
-    (!holds(Guard::ExpiredIsUnknown)).then(|| reply::read_expired(None, leader.clone()))
+    mutant(Guard::ExpiredIsUnknown).then(|| reply::read_expired(None, leader.clone()))
 }

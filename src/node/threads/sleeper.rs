@@ -19,7 +19,7 @@
 
 use super::atomic::{AtomicBool, Ordering, fence};
 #[cfg(feature = "mutants")]
-use super::guard::{Guard, holds};
+use super::guard::{Guard, mutant};
 
 #[derive(Debug, Default)]
 pub struct Sleeper(AtomicBool);
@@ -28,7 +28,7 @@ impl Sleeper {
     /// Steps 1 to 3. `is_empty` checks the channel. Returns whether the thread may sleep.
     pub fn may_sleep(&self, is_empty: impl FnOnce() -> bool) -> bool {
         #[cfg(feature = "mutants")]
-        if !holds(Guard::FlagBeforeLook) {
+        if mutant(Guard::FlagBeforeLook) {
             return self.mutant_check_before_flag(is_empty);
         }
         // A store would be enough, since the swap of a sender directly follows the value that it has read. But loom

@@ -4,14 +4,14 @@
 //! Half of the voters count as a quorum here: the leader may have committed the entry before it applied the last change of members,
 //! with one voter more or less. For an odd number of voters, that is the usual majority.
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 
 use crate::refusal::PlanRefusal;
 use crate::report::{EtcdMember, LogPosition, LogSummary, MemberReport};
 
 /// Checks the `answer` from the URLs of `peer`.
 pub(crate) fn check_agreement(own: &MemberReport, peer: &EtcdMember, answer: &MemberReport) -> Result<(), PlanRefusal> {
-    if (answer.etcd_cluster, answer.member) != (own.etcd_cluster, peer.id) && holds(Guard::TakeoverPeerIdentified) {
+    if (answer.etcd_cluster, answer.member) != (own.etcd_cluster, peer.id) && !mutant(Guard::TakeoverPeerIdentified) {
         return Err(PlanRefusal::ForeignDirectory {
             peer: peer.to_string(),
             member: answer.member,
@@ -22,7 +22,7 @@ pub(crate) fn check_agreement(own: &MemberReport, peer: &EtcdMember, answer: &Me
     let essentials =
         |member: &EtcdMember| (member.id, member.peer_urls.clone(), member.is_learner, member.has_started());
     if own.members.iter().map(essentials).eq(answer.members.iter().map(essentials))
-        || !holds(Guard::TakeoverMembersAgree)
+        || mutant(Guard::TakeoverMembersAgree)
     {
         return Ok(());
     }
@@ -47,7 +47,7 @@ pub(crate) fn choose_source<'a>(reports: &[&'a MemberReport]) -> Result<&'a Memb
         let must_be_equal = is_complete(other) || other.database.revision >= source.database.revision;
         if must_be_equal
             && other.database.keys_digest != source.database.keys_digest
-            && holds(Guard::TakeoverDatabasesCompared)
+            && !mutant(Guard::TakeoverDatabasesCompared)
         {
             return Err(PlanRefusal::DatabasesDiffer {
                 chosen: source.name().into(),
@@ -69,7 +69,10 @@ fn possibly_committed(reports: &[&MemberReport]) -> Vec<LogPosition> {
     let known = LogPosition { index, term: term.unwrap_or(0) };
     let ends = reports.iter().flat_map(|report| report.log.term_ends.iter().copied());
     let later = ends.filter(|end| end.index > known.index && end.term >= known.term);
-    later.filter(|end| may_have_quorum(reports, *end) && holds(Guard::TakeoverStoredMayCommit)).chain([known]).collect()
+    later
+        .filter(|end| may_have_quorum(reports, *end) && !mutant(Guard::TakeoverStoredMayCommit))
+        .chain([known])
+        .collect()
 }
 
 fn may_have_quorum(reports: &[&MemberReport], entry: LogPosition) -> bool {
@@ -77,17 +80,17 @@ fn may_have_quorum(reports: &[&MemberReport], entry: LogPosition) -> bool {
     // A new voter stores entries before it counts as started.
     let may_hold = |voter: &&EtcdMember| {
         let report = reports.iter().find(|report| report.member == voter.id);
-        let is_unknown = report.is_none_or(|report| report.log.is_torn) && holds(Guard::TakeoverUnknownLogCounts);
+        let is_unknown = report.is_none_or(|report| report.log.is_torn) && !mutant(Guard::TakeoverUnknownLogCounts);
         is_unknown || report.is_some_and(|report| term_at(&report.log, entry.index) == Some(entry.term))
     };
     let (holders, voters) = (voters.clone().filter(may_hold).count(), voters.count());
-    2 * holders > voters || (2 * holders == voters && holds(Guard::TakeoverHalfIsQuorum))
+    2 * holders > voters || (2 * holders == voters && !mutant(Guard::TakeoverHalfIsQuorum))
 }
 
 fn has_applied(log: &LogSummary, entry: LogPosition) -> bool {
     let has_entry = entry.index <= log.committed
-        || term_at(log, entry.index).is_some_and(|term| term == entry.term || !holds(Guard::TakeoverTermsCompared));
-    has_entry && (log.first_unapplied.is_none_or(|first| first > entry.index) || !holds(Guard::TakeoverSourceComplete))
+        || term_at(log, entry.index).is_some_and(|term| term == entry.term || mutant(Guard::TakeoverTermsCompared));
+    has_entry && (log.first_unapplied.is_none_or(|first| first > entry.index) || mutant(Guard::TakeoverSourceComplete))
 }
 
 /// `index` is at least `log.committed`.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use aws_lc_rs::digest::{Context, SHA256};
 use prost::Message;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::CLUSTER_MEMBERS_MAX;
 use raftkv_base::profile::parse_urls;
 use raftkv_base::{ClusterId, InstanceId, Joining, Member, MemberProfile, Members, NodeId};
@@ -52,7 +52,7 @@ impl<'a> ClusterPlan<'a> {
 
 /// Checks that the sender of `report` and its members can be part of a plan.
 pub(crate) fn check_members(report: &MemberReport) -> Result<(), PlanRefusal> {
-    if !report.sender().is_some_and(EtcdMember::has_started) && holds(Guard::TakeoverByMembersOnly) {
+    if !report.sender().is_some_and(EtcdMember::has_started) && !mutant(Guard::TakeoverByMembersOnly) {
         return Err(PlanRefusal::NoMember { member: report.member });
     }
     check_limits(&report.members)
@@ -98,7 +98,7 @@ fn node_ids(members: &[EtcdMember]) -> BTreeMap<u64, NodeId> {
 /// The instance ids in the reports make the result random.
 fn cluster_id(reports: &[&MemberReport]) -> ClusterId {
     let mut hash = Context::new(&SHA256);
-    for report in reports.iter().filter(|_| holds(Guard::TakeoverPlanNamesReports)) {
+    for report in reports.iter().filter(|_| !mutant(Guard::TakeoverPlanNamesReports)) {
         hash.update(&report.encode_length_delimited_to_vec());
     }
     ClusterId(u128::from_be_bytes(*hash.finish().as_ref().first_chunk().expect("a SHA-256 has 32 bytes")))

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use parking_lot::{Mutex, MutexGuard};
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{HELLO_BYTES_MAX, WARNING_PAUSE};
 use raftkv_tls::{Certificates, PeerStream};
 use raftkv_wire::{FirstFrame, take_first};
@@ -169,7 +169,7 @@ impl Responder {
             return Err(io::Error::other("it sends a database that this member does not wait for"));
         };
         let image = ImageFile::store(stream.take(awaited.bytes), &self.temporary_folder)?;
-        if image.id != awaited && holds(Guard::TakeoverImageChecked) {
+        if image.id != awaited && !mutant(Guard::TakeoverImageChecked) {
             return Err(io::Error::other("its database is incomplete, or is not the chosen one"));
         }
         let mut state = self.state.lock();

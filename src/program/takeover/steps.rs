@@ -6,7 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use raftkv_backup::Restoring;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{SEGMENT_BYTES_MIN, WARNING_PAUSE};
 use raftkv_base::{ClusterId, InstanceId, mebibytes};
 use raftkv_disk::{TakeoverDirectory, WalSettings, Wanted, random_u128};
@@ -310,7 +310,7 @@ impl Takeover<'_> {
             }
         }
         if let Some(late) = answers.iter().find(|answer| answer.staged != planned)
-            && holds(Guard::FenceAfterAllStaged)
+            && !mutant(Guard::FenceAfterAllStaged)
         {
             return Ok(Round::WaitsFor(format!("{} to stage its files", late.report.name())));
         }
@@ -319,7 +319,7 @@ impl Takeover<'_> {
             self.port.state().status.is_fenced = true;
             log::info!("takeover: etcd can no longer start on this directory");
         }
-        Ok(match answers.iter().find(|answer| !answer.is_fenced && holds(Guard::PublishAfterAllFenced)) {
+        Ok(match answers.iter().find(|answer| !answer.is_fenced && !mutant(Guard::PublishAfterAllFenced)) {
             Some(late) => Round::WaitsFor(format!("{} to fence its directory", late.report.name())),
             None => Round::AllFenced,
         })

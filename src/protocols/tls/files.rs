@@ -7,7 +7,7 @@ use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 
 use super::TlsRules;
 use super::listed_serials::ListedSerials;
@@ -194,7 +194,7 @@ pub fn check_file_name(name: &Path) -> Result<(), CertificateError> {
     let is_body = |text: &str| {
         text.len() >= 64 && ["MI", "MH", "MC4C"].iter().any(|start| text.starts_with(start)) && is_base64(text)
     };
-    if (is_content || name.split('=').any(is_body)) && holds(Guard::SecretHidden) {
+    if (is_content || name.split('=').any(is_body)) && !mutant(Guard::SecretHidden) {
         let sentence = "the content of a PEM file stands in place of its name; name the file".to_string();
         return Err(CertificateError { sentence, source: None, depends_on_clock: false });
     }

@@ -11,7 +11,7 @@ use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::sync::Arc;
 
 use bytes::{Buf, BytesMut};
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use rustls::HandshakeKind;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -144,7 +144,7 @@ impl TlsSession {
     pub fn receive(&mut self, socket: &mut (impl Read + Write), into: &mut [u8]) -> io::Result<()> {
         // New bytes may have arrived behind the held input, and their edge-triggered event does not come again.
         self.socket_may_have_input =
-            self.holds_input() && (self.socket_may_have_input || holds(Guard::TlsReadinessKept));
+            self.holds_input() && (self.socket_may_have_input || !mutant(Guard::TlsReadinessKept));
         if !self.holds_input() {
             let received = socket.read(into).and_then(|length| {
                 self.socket_may_have_input = length == into.len();

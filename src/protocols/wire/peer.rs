@@ -15,7 +15,7 @@ use raftkv_api::protobuf::log::{entry_from_proto, entry_id_to_proto, entry_to_pr
 use raftkv_api::protobuf::{client, convert, generated as proto, slow};
 use raftkv_api::redis::ScriptClient;
 use raftkv_api::{IfNotLeading, Reply, Request, TIMELINE_SPANS_MAX};
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{APPEND_BYTES_MAX, ENTRY_OVERHEAD_BYTES, PROMISE_MAX, REFILL_ENTRIES_MAX};
 use raftkv_base::{InstanceId, LogIndex, NodeId, Space, Term};
 use raftkv_raft::{Absence, Body, CatchUpTarget, Check, EntryId, Message, SnapshotPart, StateDigest};
@@ -113,7 +113,7 @@ pub fn decode_peer(frame: Bytes, from: NodeId, to: NodeId, instance: InstanceId)
     match message.frame.ok_or_else(|| BadFrame::new("a peer's frame of a kind that this version does not know"))? {
         Frame::Consensus(message) => {
             let is_theirs = (message.from, message.to) == (from.get(), to.get());
-            if !is_theirs && holds(Guard::PeerMessageOfItsOwn) {
+            if !is_theirs && !mutant(Guard::PeerMessageOfItsOwn) {
                 let (sender, receiver) = (message.from, message.to);
                 return Err(BadFrame::new(format!(
                     "a message from node {sender} to node {receiver} on the link from node {from} to node {to}"

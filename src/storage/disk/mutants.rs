@@ -6,7 +6,7 @@
 use std::io;
 
 use raftkv_base::LogIndex;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_raft::LogTail;
 
 use super::disk::{Disk, DiskFile};
@@ -16,15 +16,15 @@ use crate::wal::sector::SectorLocation;
 use crate::wal::segment::segment_name;
 
 pub(super) fn demand_space_at_start(disk: &dyn Disk, segment_bytes: u64) -> io::Result<()> {
-    if holds(Guard::StartWithoutSpace) { Ok(()) } else { check_space(disk, segment_bytes) }
+    if mutant(Guard::StartWithoutSpace) { check_space(disk, segment_bytes) } else { Ok(()) }
 }
 
 pub(super) fn retry_failed_sync(synced: io::Result<()>, file: &dyn DiskFile) -> io::Result<()> {
-    if holds(Guard::SyncTriedOnce) { synced } else { synced.or_else(|_| file.sync_data()) }
+    if mutant(Guard::SyncTriedOnce) { synced.or_else(|_| file.sync_data()) } else { synced }
 }
 
 pub(super) fn refuse_torn_tail(location: SectorLocation) -> Result<(), OpenError> {
-    if holds(Guard::TornTailAccepted) {
+    if !mutant(Guard::TornTailAccepted) {
         return Ok(());
     }
     Err(Damage::at(segment_name(location.segment), location.offset, "a write did not finish").into())
@@ -32,5 +32,5 @@ pub(super) fn refuse_torn_tail(location: SectorLocation) -> Result<(), OpenError
 
 /// Applies entries again that the loaded snapshot includes.
 pub(super) fn replay_whole_log(applied: LogIndex, log: &LogTail) -> LogIndex {
-    if holds(Guard::AppliedIsLoaded) { applied } else { log.start.index }
+    if mutant(Guard::AppliedIsLoaded) { log.start.index } else { applied }
 }

@@ -15,7 +15,7 @@ pub(super) struct Voters {
 impl Voters {
     /// `TakeOver` may arrive at any time after the attempt of a transfer, also if the leader has abandoned it.
     pub fn may_depose(&self, scenario: &Scenario, leader: &Confirmation) -> bool {
-        self.promise_left == 0 || leader.has_transferred || !scenario.holds(Guard::PromiseKept)
+        self.promise_left == 0 || leader.has_transferred || scenario.mutant(Guard::PromiseKept)
     }
 
     pub fn promise(&mut self, scenario: &Scenario) {
@@ -24,7 +24,7 @@ impl Voters {
 
     /// Promises are not on disk.
     pub fn restart(&mut self, scenario: &Scenario) {
-        self.promise_left = if scenario.holds(Guard::PromiseRemembered) { scenario.promise } else { 0 };
+        self.promise_left = if scenario.mutant(Guard::PromiseRemembered) { 0 } else { scenario.promise };
     }
 
     pub fn tick(&mut self) {
@@ -45,7 +45,7 @@ pub(super) struct Confirmation {
 
 impl Confirmation {
     pub fn has_leader_lease(&self, scenario: &Scenario) -> bool {
-        self.leader_lease_left > 0 && (!self.has_transferred || !scenario.holds(Guard::LeaseEndsWithTransfer))
+        self.leader_lease_left > 0 && (!self.has_transferred || scenario.mutant(Guard::LeaseEndsWithTransfer))
     }
 
     pub fn awaits_echo(&self) -> bool {
@@ -62,7 +62,7 @@ impl Confirmation {
     }
 
     pub fn receive_echo(&mut self, scenario: &Scenario) {
-        let promised = if scenario.holds(Guard::LeaseFromRequest) { self.echo_left } else { scenario.promise };
+        let promised = if scenario.mutant(Guard::LeaseFromRequest) { scenario.promise } else { self.echo_left };
         self.leader_lease_left = self.leader_lease_left.max(promised);
         self.echo_left = 0;
     }

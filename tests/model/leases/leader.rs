@@ -51,14 +51,14 @@ impl Leader {
 
     /// Whether a confirmed keep-alive needs no entry.
     pub fn may_renew(&self, scenario: &Scenario, store: &Store) -> bool {
-        (self.owns_marks() || !scenario.holds(Guard::RenewalAfterInheritedMarks))
-            && (store.is_marked() || !scenario.holds(Guard::RenewalOnlyIfMarked))
-            && (self.clock < self.end(store) || !scenario.holds(Guard::RenewalBeforeEnd))
+        (self.owns_marks() || scenario.mutant(Guard::RenewalAfterInheritedMarks))
+            && (store.is_marked() || scenario.mutant(Guard::RenewalOnlyIfMarked))
+            && (self.clock < self.end(store) || scenario.mutant(Guard::RenewalBeforeEnd))
     }
 
     pub fn renew(&mut self, scenario: &Scenario) {
-        let now = if scenario.holds(Guard::RenewalFromNow) { self.clock } else { self.clock.saturating_sub(1) };
-        if scenario.holds(Guard::RenewalRemembered) {
+        let now = if scenario.mutant(Guard::RenewalFromNow) { self.clock.saturating_sub(1) } else { self.clock };
+        if !scenario.mutant(Guard::RenewalRemembered) {
             self.renewed_until = now + scenario.ttl;
         }
     }
@@ -72,7 +72,7 @@ impl Leader {
     pub fn time_left(&self, scenario: &Scenario, store: &Store) -> Ticks {
         let end = match self.inherited_marks {
             _ if !store.is_marked() => store.deadline,
-            _ if !scenario.holds(Guard::ReportUntilEnd) => self.clock + scenario.ttl,
+            _ if scenario.mutant(Guard::ReportUntilEnd) => self.clock + scenario.ttl,
             InheritedMarks::RemovalDue => self.clock + scenario.ttl,
             InheritedMarks::RemovalProposed { timestamp } => store.deadline.max(timestamp + scenario.ttl),
             InheritedMarks::Gone => self.end(store),
@@ -91,7 +91,7 @@ impl Leader {
     pub fn on_applied(&mut self, scenario: &Scenario, command: Command) {
         match command {
             Command::RemoveAllMarks => self.inherited_marks = InheritedMarks::Gone,
-            Command::KeepAlive if scenario.holds(Guard::LoggedKeepAliveAdopted) => self.has_proposed_removal = false,
+            Command::KeepAlive if !scenario.mutant(Guard::LoggedKeepAliveAdopted) => self.has_proposed_removal = false,
             _ => {}
         }
     }
@@ -99,12 +99,12 @@ impl Leader {
     /// The commands that the leader must propose by itself now.
     pub fn due_commands(&self, scenario: &Scenario, store: &Store) -> impl Iterator<Item = Command> + use<> {
         let removes_all =
-            self.inherited_marks == InheritedMarks::RemovalDue && scenario.holds(Guard::InheritedRemovalRetried);
+            self.inherited_marks == InheritedMarks::RemovalDue && !scenario.mutant(Guard::InheritedRemovalRetried);
         let removes_mark = store.is_marked()
             && self.clock >= self.end(store)
             && !self.has_proposed_removal
-            && (self.owns_marks() || !scenario.holds(Guard::RemovalAfterInheritedMarks))
-            && scenario.holds(Guard::SilentLeaseUnmarked);
+            && (self.owns_marks() || scenario.mutant(Guard::RemovalAfterInheritedMarks))
+            && !scenario.mutant(Guard::SilentLeaseUnmarked);
         let expires = !store.is_marked() && self.clock >= store.deadline;
         [
             removes_all.then_some(Command::RemoveAllMarks),
@@ -150,7 +150,7 @@ pub(super) struct DeposedLeader {
 impl DeposedLeader {
     /// No majority echoes its rounds any more. So while `guard` holds, only the leader lease can admit a request.
     pub fn admits(&self, scenario: &Scenario, guard: Guard) -> bool {
-        self.confirmation.has_leader_lease(scenario) || !scenario.holds(guard)
+        self.confirmation.has_leader_lease(scenario) || scenario.mutant(guard)
     }
 
     pub fn may_still_answer(&self, scenario: &Scenario) -> bool {

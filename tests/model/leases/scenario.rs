@@ -107,7 +107,7 @@ impl Scenario {
         self
     }
 
-    pub(super) fn holds(&self, guard: Guard) -> bool {
-        !self.removed.contains(&guard)
+    pub(super) fn mutant(&self, guard: Guard) -> bool {
+        self.removed.contains(&guard)
     }
 }

@@ -101,7 +101,7 @@ impl State {
         let leader = self.leader_mut();
         let has_timestamp = match command {
             Command::KeepAlive | Command::RemoveMark | Command::NoteRenewal { .. } | Command::Expire => true,
-            Command::RemoveAllMarks => scenario.holds(Guard::InheritedMarksTimestamped),
+            Command::RemoveAllMarks => !scenario.mutant(Guard::InheritedMarksTimestamped),
             Command::ExtendAfterOutage { .. } => false,
         };
         leader.on_proposed(command);
@@ -151,7 +151,7 @@ impl State {
 
     pub(super) fn elect(&mut self, scenario: &Scenario, election: Election) {
         let Election { clock, finds_marks, follows_outage } = election;
-        let removes_marks = finds_marks && scenario.holds(Guard::InheritedMarksRemoved);
+        let removes_marks = finds_marks && !scenario.mutant(Guard::InheritedMarksRemoved);
         let inherited_marks = if removes_marks { InheritedMarks::RemovalDue } else { InheritedMarks::Gone };
         self.uncommitted.clear();
         self.leader = Some(Leader::new(clock, inherited_marks));
@@ -182,7 +182,7 @@ impl State {
         if let Some(deposed) = self.deposed.filter(|deposed| deposed.admits(scenario, Guard::ReportConfirmed)) {
             self.observer.on_report(deposed.time_left);
         }
-        if !scenario.holds(Guard::ReportByLeader) {
+        if scenario.mutant(Guard::ReportByLeader) {
             // This follower has only just applied the last timestamp.
             self.observer.on_report(self.store.deadline.saturating_sub(self.store.time));
         }

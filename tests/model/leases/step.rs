@@ -114,7 +114,7 @@ impl Scenario {
     fn list_elections(&self, state: &State, steps: &mut Vec<Step>) {
         let least = if self.has_lagging_clocks { state.store.time } else { state.clock_max() };
         // A clock that ignores a lagging timestamp stays ahead of it.
-        let lead = if self.holds(Guard::TimeFromLastTimestamp) { 0 } else { 1 };
+        let lead = if self.mutant(Guard::TimeFromLastTimestamp) { 1 } else { 0 };
         let marks: &[bool] = if state.store.is_marked() { &[true] } else { &[false, true] };
         let outages: &[bool] = if self.has_outages { &[false, true] } else { &[false] };
         for clock in least..=state.clock_max() + lead {

@@ -95,7 +95,7 @@ impl Store {
     }
 
     fn expire(&mut self, scenario: &Scenario) {
-        let stays_live = self.is_marked() && scenario.holds(Guard::MarkedLeaseStaysLive);
+        let stays_live = self.is_marked() && !scenario.mutant(Guard::MarkedLeaseStaysLive);
         if self.deadline <= self.time && !stays_live {
             self.status = Status::Over;
         }
@@ -103,11 +103,11 @@ impl Store {
 
     fn keep_alive(&mut self, scenario: &Scenario) {
         self.deadline = self.time + scenario.ttl;
-        self.status = if scenario.holds(Guard::KeepAliveMarks) { Status::Marked } else { Status::Plain };
+        self.status = if scenario.mutant(Guard::KeepAliveMarks) { Status::Plain } else { Status::Marked };
     }
 
     fn remove_mark(&mut self, scenario: &Scenario) {
-        if self.is_marked() && (self.deadline <= self.time || !scenario.holds(Guard::LoggedKeepAliveWins)) {
+        if self.is_marked() && (self.deadline <= self.time || scenario.mutant(Guard::LoggedKeepAliveWins)) {
             self.status = Status::Over;
         }
     }
@@ -116,11 +116,11 @@ impl Store {
         if !self.is_marked() {
             return;
         }
-        if scenario.holds(Guard::InheritedLeaseGetsTtl) {
+        if !scenario.mutant(Guard::InheritedLeaseGetsTtl) {
             self.deadline = self.time + scenario.ttl;
         }
-        if scenario.holds(Guard::ExtensionRemovesMark) {
-            let keeps_grace = scenario.holds(Guard::InheritedLeaseKeepsGrace);
+        if !scenario.mutant(Guard::ExtensionRemovesMark) {
+            let keeps_grace = !scenario.mutant(Guard::InheritedLeaseKeepsGrace);
             self.status = if keeps_grace { Status::Plain } else { Status::Extended };
         }
     }
@@ -128,8 +128,8 @@ impl Store {
     fn extend_after_outage(&mut self, scenario: &Scenario, now: Ticks) {
         let is_skipped = match self.status {
             Status::Plain => false,
-            Status::Marked => scenario.holds(Guard::OutageSkipsMarked),
-            Status::Extended => scenario.holds(Guard::GraceGivenOnce),
+            Status::Marked => !scenario.mutant(Guard::OutageSkipsMarked),
+            Status::Extended => !scenario.mutant(Guard::GraceGivenOnce),
             Status::Over => true,
         };
         if !is_skipped && self.deadline < now + OUTAGE_EXTENSION {
@@ -140,7 +140,7 @@ impl Store {
 
     /// The state in a backup, and after `recover`. Each live lease is plain.
     pub fn image(mut self, scenario: &Scenario) -> Store {
-        if self.is_marked() && scenario.holds(Guard::BackupRenewsMarkedLease) {
+        if self.is_marked() && !scenario.mutant(Guard::BackupRenewsMarkedLease) {
             self.deadline = self.time + scenario.ttl;
         }
         if self.is_live() {
@@ -152,7 +152,7 @@ impl Store {
 
     /// The state in the base of a continuous backup.
     pub fn base(self, scenario: &Scenario) -> Store {
-        if scenario.holds(Guard::BaseKeepsMarks) { self } else { self.image(scenario) }
+        if scenario.mutant(Guard::BaseKeepsMarks) { self.image(scenario) } else { self }
     }
 
     /// All deadlines in the past have the same effects.

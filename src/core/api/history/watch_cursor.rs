@@ -79,7 +79,7 @@ impl WatchCursor {
 /// A planted bug: the watch gets its last changes twice.
 #[cfg(feature = "mutants")]
 fn mutant_repeat_last_revision(next: Revision) -> Revision {
-    use raftkv_base::guard::{Guard, holds};
+    use raftkv_base::guard::{Guard, mutant};
 
-    if holds(Guard::WatchResumesAfterLast) { next } else { next.prev() }
+    if mutant(Guard::WatchResumesAfterLast) { next.prev() } else { next }
 }

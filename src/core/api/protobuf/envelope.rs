@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use prost::Message;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{
     COMMAND_OPERATIONS_MAX, ENVELOPE_OPERATIONS_MAX, ENVELOPE_VERSION, ENVELOPE_VERSION_MAX, KEY_BYTES_MAX,
     SESSION_BASE_MAX, TRANSACTIONS_ENVELOPE_VERSION, VALUE_BYTES_MAX,
@@ -380,7 +380,7 @@ fn command_from_proto(command: proto::Command) -> Result<Command, String> {
             .operations
             .into_iter()
             .map(|operation| convert::operation_from_proto(operation).ok_or_else(unknown))
-            .filter(|operation| operation.is_ok() || holds(Guard::UnknownStops))
+            .filter(|operation| operation.is_ok() || !mutant(Guard::UnknownStops))
             .collect::<Result<_, _>>()?,
     })
 }

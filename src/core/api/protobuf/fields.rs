@@ -14,7 +14,7 @@
 use std::num::NonZeroUsize;
 
 use prost::encoding::{WireType, encoded_len_varint};
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 
 // ---- writing -----------------------------------------------------------------------------------------------
 
@@ -343,7 +343,7 @@ pub struct TooMany {
 /// memory, so a frame of 16 MiB could make prost allocate gigabytes.
 pub fn check_counts<const N: usize>(message: &[u8], parents: &[u32], bounds: [Bound; N]) -> Result<(), TooMany> {
     // An element has at least a tag, and a length or a value. An empty path matches no field.
-    let can_pass = |bound: &Bound| message.len() / 2 > bound.max && holds(Guard::NestedCountsChecked);
+    let can_pass = |bound: &Bound| message.len() / 2 > bound.max && !mutant(Guard::NestedCountsChecked);
     let paths = bounds.each_ref().map(|bound| if can_pass(bound) { bound.path } else { &[] });
     if paths.iter().all(|path| path.is_empty()) {
         return Ok(());

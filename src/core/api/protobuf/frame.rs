@@ -8,7 +8,7 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 use prost::Message;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::FRAME_BYTES_MAX;
 
 use super::generated::PeerFrame;
@@ -46,7 +46,7 @@ fn complete_frame(buffer: &[u8], bytes_max: usize) -> Result<Option<usize>, BadF
     if announced == 0 {
         return Err(BadFrame::new("a frame announces 0 bytes; a frame has at least one"));
     }
-    if announced > bytes_max && holds(Guard::FrameLengthChecked) {
+    if announced > bytes_max && !mutant(Guard::FrameLengthChecked) {
         if header == b"HTTP" {
             return Err(BadFrame::new(
                 "this is an HTTP port; name the address of --listen, or of etcd's --listen-peer-urls",

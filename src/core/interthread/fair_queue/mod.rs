@@ -30,7 +30,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use raftkv_api::access::UserId;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::lowered;
 
 /// Bounds the search for the end of a batch.
@@ -45,7 +45,7 @@ pub struct Flow([u64; 3]);
 
 impl Flow {
     pub fn new(user: UserId, address: IpAddr, connection: u64) -> Flow {
-        if holds(Guard::SharesFair) { Flow([user.0, address_number(address), connection]) } else { Flow([0; 3]) }
+        if mutant(Guard::SharesFair) { Flow([0; 3]) } else { Flow([user.0, address_number(address), connection]) }
     }
 }
 

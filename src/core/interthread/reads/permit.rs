@@ -5,7 +5,7 @@ use raftkv_api::access::{Caller, Need, Needs, UserId};
 use raftkv_api::{Error, Leader, Record, Reply, Request};
 use raftkv_auth::Authorizer;
 use raftkv_base::Revision;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_kv::View;
 
 /// A read that its caller may do on a state.
@@ -22,7 +22,7 @@ impl<'a, R: Needs + ?Sized> Permit<'a, R> {
             return Ok(Permit { view, read, listed_owner: None });
         }
         let authorizer = view.authorizer(caller);
-        if holds(Guard::JudgedAtRead) {
+        if !mutant(Guard::JudgedAtRead) {
             authorizer.enforce(read)?;
         }
         Ok(Permit { view, read, listed_owner: authorizer.listed_owner() })

@@ -18,7 +18,7 @@
 use raftkv_api::TimeLeft;
 use raftkv_api::routine::Renewal;
 use raftkv_base::LeaseId;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::KEPT_GRACE_LEVEL;
 
 use super::tables::{Expiries, LeaseHead, LeaseState};
@@ -44,7 +44,7 @@ impl LeaseEnds for LoggedEnds {
 
 impl LeaseHead {
     pub(crate) fn is_live_at(self, time_ms: u64) -> bool {
-        time_ms < self.deadline_ms || (self.is_marked() && holds(Guard::MarkedLeaseStaysLive))
+        time_ms < self.deadline_ms || (self.is_marked() && !mutant(Guard::MarkedLeaseStaysLive))
     }
 
     /// The latest end that the keep-alives up to `time_ms` can have given the lease.
@@ -55,7 +55,7 @@ impl LeaseHead {
     /// The lease as a backup holds it. A backup has no marks, so that older versions can restore it.
     pub(crate) fn for_backup(self, time_ms: u64) -> LeaseHead {
         let deadline_ms =
-            if holds(Guard::BackupRenewsMarkedLease) { self.latest_end_ms(time_ms) } else { self.deadline_ms };
+            if mutant(Guard::BackupRenewsMarkedLease) { self.deadline_ms } else { self.latest_end_ms(time_ms) };
         LeaseHead { deadline_ms, state: LeaseState::Plain, ..self }
     }
 }
@@ -68,7 +68,7 @@ impl Expiries {
     pub(crate) fn remove_marks(&mut self, leases: &[LeaseId], time_ms: u64) {
         for id in leases {
             let Some(head) = self.lease(*id).map(|lease| lease.head).filter(|head| head.is_marked()) else { continue };
-            if head.deadline_ms <= time_ms || !holds(Guard::LoggedKeepAliveWins) {
+            if head.deadline_ms <= time_ms || mutant(Guard::LoggedKeepAliveWins) {
                 self.set_lease(LeaseHead { state: LeaseState::Plain, ..head });
             }
         }
@@ -90,9 +90,9 @@ impl Expiries {
         let Some(head) = self.marked_since(0).next() else { return false };
         work.add_keys(1);
         let deadline_ms =
-            if holds(Guard::InheritedLeaseGetsTtl) { head.latest_end_ms(context.time_ms()) } else { head.deadline_ms };
-        let keeps_grace = context.level() >= KEPT_GRACE_LEVEL && holds(Guard::GraceKeptAtFailover);
-        let uses_grace = !keeps_grace && holds(Guard::InheritedLeaseExtendedOnce);
+            if mutant(Guard::InheritedLeaseGetsTtl) { head.deadline_ms } else { head.latest_end_ms(context.time_ms()) };
+        let keeps_grace = context.level() >= KEPT_GRACE_LEVEL && !mutant(Guard::GraceKeptAtFailover);
+        let uses_grace = !keeps_grace && !mutant(Guard::InheritedLeaseExtendedOnce);
         let state = if uses_grace { LeaseState::Extended } else { LeaseState::Plain };
         self.set_lease(LeaseHead { deadline_ms, state, ..head });
         true

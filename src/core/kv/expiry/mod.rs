@@ -26,7 +26,7 @@ use std::time::Duration;
 use raftkv_api::access::UserId;
 use raftkv_api::views::LifetimeView;
 use raftkv_api::{KeyRange, Lifetime, Record, TimeLeft};
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{
     EXPIRED_KEYS_MAX, MANY_LEASES_LEVEL, MARKED_LEASES_LEVEL, SCAN_VISITS_MAX, TRANSACTION_REPLACED_BYTES_MAX,
 };
@@ -80,13 +80,13 @@ impl ExpiryBatch {
 
     fn has_capacity_for(&self, keys: usize) -> bool {
         let fits = self.len() + keys <= EXPIRED_KEYS_MAX;
-        (fits && self.values_bytes < TRANSACTION_REPLACED_BYTES_MAX) || !holds(Guard::ExpiredKeysBounded)
+        (fits && self.values_bytes < TRANSACTION_REPLACED_BYTES_MAX) || mutant(Guard::ExpiredKeysBounded)
     }
 }
 
 impl Expiries {
     fn live_lease(&self, id: LeaseId, time_ms: u64) -> Result<&StoredLease, TransactionError> {
-        let is_live = |lease: &&StoredLease| lease.head.is_live_at(time_ms) || !holds(Guard::ExpiredLeaseStaysExpired);
+        let is_live = |lease: &&StoredLease| lease.head.is_live_at(time_ms) || mutant(Guard::ExpiredLeaseStaysExpired);
         self.lease(id).filter(is_live).ok_or(TransactionError::LeaseExpired(id))
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftkv_auth::Access;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{ETCD_LEVEL, LEAN_STORAGE_LEVEL};
 
 use super::Store;
@@ -106,7 +106,7 @@ impl Store {
     pub fn freeze_for_backup(&self) -> Frozen {
         let lease_form = LeaseForm::ForBackup { time_ms: self.context.time_ms() };
         let mut auxiliary = AuxiliaryState { lease_form, ..AuxiliaryState::default() };
-        if holds(Guard::ExpiryInBackup) {
+        if !mutant(Guard::ExpiryInBackup) {
             (auxiliary.expiries, auxiliary.digest) = (self.expiries.freeze(), self.expiries.digest());
         }
         auxiliary.others =

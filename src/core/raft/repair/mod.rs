@@ -53,7 +53,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::REFILL_ENTRIES_MAX;
 use raftkv_base::{Entry, EntryId, EntryKind, InstanceId, LogIndex, Member, Members, Moment, NodeId, Space, Term};
 
@@ -158,7 +158,7 @@ impl Repair {
     /// A snapshot has replaced the log up to `last`, or the whole log. Whether the end of the log is certain does not
     /// change.
     pub fn on_replaced(&mut self, last: LogIndex, replaces_log: bool) {
-        self.end_uncertain &= holds(Guard::UncertainEndKept);
+        self.end_uncertain &= !mutant(Guard::UncertainEndKept);
         let later = self.missing.split_off(&last.next());
         let had_lost = !self.missing.is_empty() || replaces_log && !later.is_empty();
         self.missing = if replaces_log { BTreeMap::new() } else { later };
@@ -236,7 +236,7 @@ impl Raft {
 
     /// Whether this node's vote can count. While entries are missing, the node can't say how far its log goes.
     pub(super) fn may_vote(&self) -> bool {
-        self.repair.missing.is_empty() || !holds(Guard::VoteWithAll)
+        self.repair.missing.is_empty() || mutant(Guard::VoteWithAll)
     }
 
     /// Whether this node may campaign. A suspect node with an empty log is not new, and must not form a cluster. A node
@@ -246,7 +246,7 @@ impl Raft {
         let intact = self.may_vote() && !(self.repair.suspect && self.log.is_empty());
         let has_state = self.has_right_state() || self.may_lend_log();
         // If all snapshots are ruined, the node may not know the members, and would count the votes of non-members.
-        let lacks_members = self.lacks_state() && self.membership.history().is_empty() && holds(Guard::MembersKnown);
+        let lacks_members = self.lacks_state() && self.membership.history().is_empty() && !mutant(Guard::MembersKnown);
         intact && has_state && !lacks_members && self.space < Space::Exhausted
     }
 
@@ -343,7 +343,7 @@ impl Raft {
     /// Asks the next peer for missing entries. If none are missing, asks the leader for the end of its log.
     pub(super) fn maybe_ask_for_repair(&mut self, now: Moment, out: &mut Outputs) {
         let is_awaited = |due| !self.is_answer_overdue(now, due);
-        if !self.repair.suspect || self.repair.answer_due.is_some_and(is_awaited) || !holds(Guard::MissingAskedFor) {
+        if !self.repair.suspect || self.repair.answer_due.is_some_and(is_awaited) || mutant(Guard::MissingAskedFor) {
             return;
         }
         let wanted = self.repair.wanted();
@@ -421,7 +421,7 @@ impl Raft {
     /// Gives up an entry that no node has, although it may be committed.
     #[cfg(feature = "mutants")]
     fn mutant_cuts_lost_entry(&self, index: LogIndex, missing: &Missing) -> bool {
-        !holds(Guard::LostEntryKept) && self.is_lost(index, missing)
+        mutant(Guard::LostEntryKept) && self.is_lost(index, missing)
     }
 
     /// Whether a majority may have held the entry. This node held it, and so may all members that have not denied it.
@@ -438,10 +438,10 @@ impl Raft {
         };
         // The entry that ends a joint change may be among the missing ones. It needs only a majority of the new voters.
         let may_have_committed = |members: &Members| {
-            if holds(Guard::NewVotersMayHaveCommitted) {
-                quorum::reached_without_outgoing(members, may_hold)
-            } else {
+            if mutant(Guard::NewVotersMayHaveCommitted) {
                 quorum::reached(members, may_hold)
+            } else {
+                quorum::reached_without_outgoing(members, may_hold)
             }
         };
         self.membership.since(index).any(|members| may_have_committed(members).is_some())
@@ -485,7 +485,7 @@ impl Raft {
             return false;
         }
         let beyond = |(of, target): (Term, LogIndex)| of == term && target <= self.verified.min(self.held_index());
-        !holds(Guard::EndSettledLate)
+        mutant(Guard::EndSettledLate)
             || matches!(self.state, RoleState::Leader(_))
             || self.repair.catch_up_target.is_some_and(beyond)
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::REFILL_ENTRIES_MAX;
 use raftkv_base::{Entry, EntryId, LogIndex, NodeId, lowered};
 
@@ -39,7 +39,7 @@ impl Raft {
     /// `None` if this node has the entry. A node whose end is uncertain may have held any entry, even at a lower index.
     fn absence(&self, id: EntryId) -> Option<Absence> {
         // The log still knows the term of the entry at which it begins, but no longer the entry.
-        if id.index <= self.log.start().index && holds(Guard::DroppedNotReplaced) {
+        if id.index <= self.log.start().index && !mutant(Guard::DroppedNotReplaced) {
             return Some(Absence::Dropped);
         }
         match (self.log.matches(id.index, id.term), self.repair.missing.get(&id.index)) {

@@ -16,7 +16,7 @@ use std::time::Instant;
 
 use bytes::BytesMut;
 use raftkv_api::{CloseReason, ErrorCode, Request};
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{Moment, NodeId};
 use raftkv_interthread::events::ConnectionId;
 use raftkv_interthread::status::NodeCondition;
@@ -318,7 +318,7 @@ impl OrderedPort {
             return NextStep::Close(CloseReason::TooMuchUnread);
         }
         let has_work = pipeline.requests.has_work(admission) || may_write_more;
-        let has_unread_input = connection.readable && pipeline.wants_input() && holds(Guard::UnreadRemembered);
+        let has_unread_input = connection.readable && pipeline.wants_input() && !mutant(Guard::UnreadRemembered);
         if has_work {
             NextStep::Continue
         } else if let Some(answer_bytes) = pipeline.requests.awaited_answer_bytes() {

@@ -7,7 +7,7 @@
 use std::io::{self, ErrorKind};
 
 use raftkv_api::CloseReason;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_interthread::events::{ConnectionId, Deliver};
 
 use crate::clients::cost_sampler::SampledWork;
@@ -30,7 +30,7 @@ impl Clients {
     fn read(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
         for _ in 0..self.limits.turn_reads_max {
             let Some((connection, rationed_bytes)) = table.readable_client(id) else { return };
-            if connection.transport.is_handshaking() && holds(Guard::TurnHandshakesBounded) {
+            if connection.transport.is_handshaking() && !mutant(Guard::TurnHandshakesBounded) {
                 self.budget.spend_handshake();
             }
             let bytes_max = self.chunk.len().min(self.dispatcher.waiting().read_bytes_max()).min(rationed_bytes);

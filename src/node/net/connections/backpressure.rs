@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::lowered;
 use raftkv_interthread::events::ConnectionId;
 use raftkv_interthread::memory_shares::{MODERATE_BYTES, PublishedMemory};
@@ -191,7 +191,7 @@ impl Backpressure {
         let is_flow_controlled =
             pending.unreserved_bytes.is_some_and(|bytes| bytes == 0 || !self.ledger.port.are_windows_full());
         let is_small = pending.bytes < small_bytes && !memory.awaits_window;
-        if !is_flow_controlled && (is_small || !holds(Guard::BufferBounded)) {
+        if !is_flow_controlled && (is_small || mutant(Guard::BufferBounded)) {
             self.end_upload(memory);
             return Some(small_bytes - pending.bytes % small_bytes);
         }

@@ -13,7 +13,7 @@ use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 
 use raftkv_api::CloseReason;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_interthread::events::ConnectionId;
 
 use crate::NetLimits;
@@ -145,7 +145,7 @@ impl OpenConnection {
         let output_deadline = &mut self.output_deadline;
         let drained = output_deadline.due.is_none_or(|(target, _)| output_deadline.written >= target);
         // A client that sends its whole pipeline first can't read while the node holds up its input.
-        if output_bytes == 0 || self.memory.awaits_turn || !holds(Guard::SlowReaderClosed) {
+        if output_bytes == 0 || self.memory.awaits_turn || mutant(Guard::SlowReaderClosed) {
             output_deadline.due = None;
         } else if drained {
             let unsent_bytes = self.shared_output.len() + output_bytes;
@@ -200,7 +200,7 @@ impl OpenConnection {
         let due = |since: Instant, time: Duration, reason| (since + time, reason);
         [
             self.incomplete_request
-                .filter(|_| holds(Guard::SlowSenderClosed))
+                .filter(|_| !mutant(Guard::SlowSenderClosed))
                 .map(|(_, since)| due(since, request_time, CloseReason::TooSlow)),
             self.output_deadline.due.map(|(_, by)| (by, CloseReason::Unread)),
             self.reserve_deadline.map(|by| (by, CloseReason::TooManyConnections)),

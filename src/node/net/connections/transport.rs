@@ -26,7 +26,7 @@ use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use raftkv_base::NodeId;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_tls::{
     Anonymous, Certificates, ClaimedRole, ClientHelloReader, Counterpart, PeerName, TlsMode, TlsSession, Trust,
 };
@@ -177,7 +177,8 @@ impl Transport {
     /// Whether the connection is still unauthenticated. It has shown no required certificate, or it is at an address
     /// that serves only peers. Its requests must not run.
     pub fn lacks_certificate(&self) -> bool {
-        self.security.as_ref().is_some_and(|security| security.unauthenticated.is_some()) && holds(Guard::PlainRefused)
+        self.security.as_ref().is_some_and(|security| security.unauthenticated.is_some())
+            && !mutant(Guard::PlainRefused)
     }
 
     /// The reason why a client is still unauthenticated although it has completed its handshake.
@@ -188,12 +189,12 @@ impl Transport {
     /// The deadline for the connection's admission. If the connection is not admitted by then, the caller must close
     /// it.
     pub fn deadline(&self) -> Option<Instant> {
-        self.security.as_ref()?.until.filter(|_| holds(Guard::UnauthenticatedDeadline))
+        self.security.as_ref()?.until.filter(|_| !mutant(Guard::UnauthenticatedDeadline))
     }
 
     /// See [`TlsSession::may_have_input`].
     pub fn may_have_input(&self) -> bool {
-        self.session().is_some_and(TlsSession::may_have_input) && holds(Guard::HeldInputRemembered)
+        self.session().is_some_and(TlsSession::may_have_input) && !mutant(Guard::HeldInputRemembered)
     }
 
     /// See [`TlsSession::has_unsent_handshake`].
@@ -234,7 +235,7 @@ impl Transport {
     /// TLS passes the check, so the caller must decide whether a peer needs TLS.
     pub fn admit_peer(&mut self, peer: NodeId, name: PeerName) -> Result<(), String> {
         let Some(security) = &mut self.security else { return Ok(()) };
-        security.peer = holds(Guard::PeerCertified).then_some(name);
+        security.peer = (!mutant(Guard::PeerCertified)).then_some(name);
         security.check().map_err(|error| format!("a process says that it is node {peer}; {error}"))?;
         security.admit();
         Ok(())

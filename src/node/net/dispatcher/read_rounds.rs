@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 use raftkv_api::access::Caller;
 use raftkv_api::{ErrorCode, IfNotLeading, Leader, Outcome, Reply, Request};
 #[cfg(feature = "mutants")]
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{Moment, Revision};
 use raftkv_interthread::events::{FromNet, LoopId, Origin, ReplyAddress, Requester};
 
@@ -94,7 +94,7 @@ impl<Reads> ReadRounds<Reads> {
         let confirmation = match &reply.result {
             Ok(Outcome::Value { revision, .. }) => Confirmation::Given { revision: *revision, leader: reply.leader },
             #[cfg(feature = "mutants")]
-            Err(_) if !holds(Guard::RoundConfirmed) => forged_confirmation(),
+            Err(_) if mutant(Guard::RoundConfirmed) => forged_confirmation(),
             Err(error) if error.code != ErrorCode::NotLeader => Confirmation::Failed(reply),
             _ => Confirmation::Declined,
         };

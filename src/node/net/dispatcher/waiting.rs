@@ -112,9 +112,9 @@ impl OrderedQueue {
     /// A deliberate bug for test builds: the newest request overtakes the waiting requests.
     #[cfg(feature = "mutants")]
     fn mutant_overtake(&mut self) {
-        use raftkv_base::guard::{Guard, holds};
+        use raftkv_base::guard::{Guard, mutant};
         let may_be_first = self.position.is_none() && self.requests.back().is_some_and(|last| last.demand.is_some());
-        if may_be_first && !holds(Guard::WaitingOrdered) {
+        if may_be_first && mutant(Guard::WaitingOrdered) {
             self.requests.rotate_right(1);
         }
     }

@@ -12,7 +12,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 
 use super::FIRST_LISTENER;
 use crate::listening::{ConnectionPool, LISTENERS_MAX};
@@ -135,7 +135,7 @@ impl Listeners {
     }
 
     fn pause_for_shortage(&mut self, error: &io::Error, now: Instant, retry: Duration) -> Accepted {
-        self.paused_until = (holds(Guard::AcceptPauses)).then_some(now + retry);
+        self.paused_until = (!mutant(Guard::AcceptPauses)).then_some(now + retry);
         if !std::mem::replace(&mut self.has_logged_shortage, true) {
             log::warn!(target: LOG_TARGET,
                 "net: no new connections are accepted until one closes: {error}; raise the descriptor limit (ulimit -n)"

@@ -7,7 +7,7 @@
 //! connection that joins the list later waits for the next turn. The role of a connection decides whether `clients` or
 //! `peers` does the work.
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_interthread::events::ConnectionId;
 
 use super::{DEFERRED_TURN_PARTS, Net};
@@ -47,7 +47,7 @@ impl Net {
     pub(super) fn write_clients(&mut self) {
         self.clients.budget().renew();
         for finished in 0..self.table.to_write_count(QueueKind::Clients) {
-            let is_spent = self.clients.budget().is_spent() && holds(Guard::TurnBounded);
+            let is_spent = self.clients.budget().is_spent() && !mutant(Guard::TurnBounded);
             if finished == self.port.limits.turn_connections_max || is_spent {
                 return self.table.defer_all(&mut |id, connection| self.clients.flow_of(id, connection));
             }
@@ -68,7 +68,7 @@ impl Net {
             self.write_to(id);
             let cost = self.clients.budget().spent_bytes() - spent_before;
             self.table.on_deferred_served(flow, id, cost as u64);
-            if self.clients.budget().is_spent() && holds(Guard::TurnBounded) {
+            if self.clients.budget().is_spent() && !mutant(Guard::TurnBounded) {
                 return;
             }
         }

@@ -24,7 +24,7 @@
 
 use std::sync::Arc;
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{NodeId, is_dialable, is_same_address};
 use raftkv_interthread::peer_suffix::PeerSuffix;
 
@@ -126,7 +126,7 @@ impl PeerAddresses {
 
     /// Notes the address at which another node reaches the peer.
     pub fn pass_on(&mut self, address: Arc<str>) {
-        if is_dialable(&address) && address.len() <= ADDRESS_BYTES_MAX && holds(Guard::AddressesPassedOn) {
+        if is_dialable(&address) && address.len() <= ADDRESS_BYTES_MAX && !mutant(Guard::AddressesPassedOn) {
             self.passed_on = Some(address);
         }
     }

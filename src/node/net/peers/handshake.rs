@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use raftkv_api::release::UpgradeHold;
 use raftkv_api::sentences;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{PEER_PROTOCOL_LEVEL, PEER_PROTOCOL_LEVEL_MIN, PROFILES_LEVEL};
 use raftkv_base::url::Url;
 use raftkv_base::{ClusterId, InstanceId, LogIndex, Member, NodeId, NodeOption, OptionNames, is_same_address};
@@ -174,7 +174,7 @@ impl Me {
         let is_same = other.cluster.is_some() && (other.cluster == self.cluster.or(in_log) || self.is_joining());
         // A removed node could pose as a guest by claiming a high `members_index`. But the removed node can't change
         // its id, because its certificate names the id. So this node refuses the ids of removed members (`retired`).
-        let is_retired = self.known.members.retired.contains(&other.id) && holds(Guard::RetiredIdRefused);
+        let is_retired = self.known.members.retired.contains(&other.id) && !mutant(Guard::RetiredIdRefused);
         is_same && other.members_index > self.known.committed && !is_retired
     }
 
@@ -204,7 +204,7 @@ impl Me {
     /// Checks a hello on the accepting node. The error text is meant for the log of the dialing node.
     pub fn check_hello(&self, hello: &Hello, peers: &[NodeId], names: OptionNames) -> Result<(), String> {
         let (me, from) = (self.id, hello.from.id);
-        if !holds(Guard::HelloChecked) {
+        if mutant(Guard::HelloChecked) {
             return Ok(());
         }
         if hello.to != me {
@@ -288,7 +288,7 @@ impl Me {
     /// clusters, or one cluster with unintended members.
     fn check_founders(&self, other: &Identity) -> Result<(), String> {
         let (ours, theirs) = (self.founders(), &other.founders);
-        if ours.is_empty() || theirs.is_empty() || ours == *theirs || !holds(Guard::SameFounders) {
+        if ours.is_empty() || theirs.is_empty() || ours == *theirs || mutant(Guard::SameFounders) {
             return Ok(());
         }
         if self.has_profile() {
@@ -346,7 +346,7 @@ impl Me {
         let members = &self.known.members;
         let moved = members.moved.iter().find(|moved| moved.id == other.id)?;
         let address = &members.get(other.id)?.address;
-        let is_unaware = other.members_index <= moved.after && holds(Guard::MovedCopyRefused);
+        let is_unaware = other.members_index <= moved.after && !mutant(Guard::MovedCopyRefused);
         (is_same_address(&moved.from, &other.address) && is_unaware && other.cluster == self.cluster).then_some(address)
     }
 

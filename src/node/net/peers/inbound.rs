@@ -4,7 +4,7 @@
 //! all other decisions to [`Links`](super::links::Links).
 
 use raftkv_api::CloseReason;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::FRAME_BYTES_MAX;
 use raftkv_interthread::events::{ConnectionId, Deliver};
 use raftkv_wire::Hello;
@@ -31,7 +31,7 @@ impl Peers {
         let remote = connection.remote;
         let certified = missing_certificate
             .map_or_else(|| self.certify(&mut connection.transport, hello.from.id, &hello.from.address), Err);
-        let is_credible = self.tls.is_credible(&connection.transport) || !holds(Guard::ClusterSignCertified);
+        let is_credible = self.tls.is_credible(&connection.transport) || mutant(Guard::ClusterSignCertified);
         if let Err(why) = certified {
             self.tls.report(remote, &std::io::Error::other(why.clone()));
             let (links, mut io) = self.with_sockets(table, consensus);

@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 
 use bytes::{Buf, BytesMut};
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::lowered;
 use raftkv_raft::{Body, Message};
 
@@ -78,7 +78,7 @@ impl LinkQueue {
     /// that consensus learns that messages are lost.
     pub fn push(&mut self, urgency: Urgency, encode: impl FnOnce(&mut BytesMut)) -> Result<(), QueueFull> {
         let chunk = match urgency {
-            Urgency::Control if holds(Guard::HeartbeatFirst) => &mut self.control,
+            Urgency::Control if !mutant(Guard::HeartbeatFirst) => &mut self.control,
             Urgency::Control | Urgency::Data => {
                 if self.data.back().is_none_or(|chunk| chunk.len() >= lowered!("link_chunk_bytes", CHUNK_BYTES)) {
                     self.data.push_back(BytesMut::new());

@@ -8,7 +8,7 @@ use std::time::Duration;
 use raftkv_api::{Error, Instruction, LeaseCommand, Request};
 use raftkv_auth::{Rates, Rights};
 use raftkv_base::Moment;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_interthread::events::{Origin, ReplyAddress};
 use raftkv_kv::View;
 
@@ -25,7 +25,7 @@ pub fn admit(
 ) -> Result<(), Error> {
     let unnumbered = request.unnumbered();
     if let Request::Lease(LeaseCommand::Keep(id)) = *unnumbered
-        && holds(Guard::KeepAliveRateApart)
+        && !mutant(Guard::KeepAliveRateApart)
     {
         let may_keep = || view.authorizer(origin.requester.caller).enforce(unnumbered).is_ok();
         let find_ttl =

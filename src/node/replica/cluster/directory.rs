@@ -1,6 +1,6 @@
 //! Whether the cluster knows this node's data directory, and the operator's next step if it knows another one.
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::REJOIN_LEVEL;
 use raftkv_base::{InstanceId, LogIndex, Members, NodeId};
 use raftkv_health::DirectoryAdvice;
@@ -30,7 +30,7 @@ impl OwnDirectory {
 /// Whether no cluster has ever counted this node's directory. Only such a directory rejoins, so two never take turns.
 pub fn is_new(cluster: &ClusterState) -> bool {
     let is_used = cluster.directory().knows_cluster || cluster.raft().was_member();
-    !is_used || !holds(Guard::OnlyNewDirectoryRejoins)
+    !is_used || mutant(Guard::OnlyNewDirectoryRejoins)
 }
 
 /// Whether the other voters can commit the joint entry of a rejoin.

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use raftkv_api::release::{Compatibility, HOLD_VARIABLE, Release, UpgradeHold};
 use raftkv_api::{ErrorCode, Reply};
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{SNAPSHOTS_LEVEL, TRANSACTIONS_LEVEL};
 use raftkv_base::words::nodes;
 use raftkv_base::{EntryKind, Member, NodeId, Term};
@@ -58,7 +58,7 @@ impl Levels {
 
     /// Takes the level of a snapshot.
     pub fn restore(&mut self, level: u32) {
-        if holds(Guard::LevelRestored) {
+        if !mutant(Guard::LevelRestored) {
             self.applied = level;
         }
     }
@@ -102,7 +102,7 @@ impl Levels {
         };
         let others = members.map(|member| agreed_by(member.id)).min()?;
         // A leader that removes itself is no member any more, and still applies its own entries.
-        let lowest = if holds(Guard::LevelByAll) { others.min(agreed_by(me)) } else { self.own };
+        let lowest = if mutant(Guard::LevelByAll) { self.own } else { others.min(agreed_by(me)) };
         (lowest >= SNAPSHOTS_LEVEL && lowest > self.applied).then_some(lowest)
     }
 }
@@ -113,7 +113,7 @@ fn deciding_members(cluster: &ClusterState) -> impl Iterator<Item = &Member> {
         .raft()
         .members()
         .all()
-        .filter(|member| !is_unstarted_learner(cluster, member) || !holds(Guard::UnstartedLearnerSkipped))
+        .filter(|member| !is_unstarted_learner(cluster, member) || mutant(Guard::UnstartedLearnerSkipped))
 }
 
 /// Whether `member` is a learner without a data directory, which has announced no level.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{InstanceId, Member, Members, Moment, NodeId, is_same_address};
 use raftkv_interthread::peer_suffix::PeerSuffix;
 
@@ -200,7 +200,7 @@ impl Peers {
         for member in members.all().filter(|member| member.instance.is_some()) {
             if let Some((instance, is_new)) = self.members.get_mut(&member.id).and_then(|peer| peer.directory.as_mut())
             {
-                *is_new &= member.instance != Some(*instance) || !holds(Guard::RemovedStaysOut);
+                *is_new &= member.instance != Some(*instance) || mutant(Guard::RemovedStaysOut);
             }
         }
     }

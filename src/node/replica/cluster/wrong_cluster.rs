@@ -16,7 +16,7 @@
 
 use std::time::Duration;
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{LogIndex, NodeId, NodeOption, OptionNames, Revision, Worded};
 use raftkv_interthread::events::{ClusterSign, OtherCluster};
 
@@ -65,7 +65,7 @@ pub fn on_other_cluster(turn: &mut TurnContext, other: &OtherCluster, effects: &
         ClusterSign::Lists | ClusterSign::Answers => has_formed_alone(turn),
         ClusterSign::Serves => true,
     };
-    if is_wrong && holds(Guard::WrongClusterWithdraws) {
+    if is_wrong && !mutant(Guard::WrongClusterWithdraws) {
         let has_profile = turn.cluster.raft().members().profiles.contains_key(&turn.cluster.id());
         let evidence = if has_profile {
             Evidence::OtherClusterWithProfile(other.clone())
@@ -87,7 +87,7 @@ pub fn on_protected_cluster(turn: &mut TurnContext, address: &str, effects: &mut
 
 fn has_formed_alone(turn: &TurnContext) -> bool {
     let is_successor = turn.state.store().view().revision().follows_restore();
-    (turn.cluster.raft().members_index() <= LogIndex(1) && !is_successor) || !holds(Guard::SuccessorKeepsServing)
+    (turn.cluster.raft().members_index() <= LogIndex(1) && !is_successor) || mutant(Guard::SuccessorKeepsServing)
 }
 
 fn has_no_writes(turn: &TurnContext) -> bool {

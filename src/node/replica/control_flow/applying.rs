@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{Entry, EntryId, lowered};
 use raftkv_kv::Store;
 use raftkv_kv::apply::{AppliedEntry, Results, begin_apply};
@@ -58,7 +58,7 @@ impl Replica {
         // To stop early, this function returns the other entries to Raft, which delivers them again in the next turn.
         // After Raft has adopted a snapshot, it delivers no older entry again. So this turn must then apply all of
         // them.
-        let may_stop = effects.raft.adopted.is_none() && holds(Guard::TurnKeysBounded);
+        let may_stop = effects.raft.adopted.is_none() && !mutant(Guard::TurnKeysBounded);
         let mut entries = committed.iter();
         while effects.fatal.is_none() && (!self.turn.state.is_settled() || entries.len() > 0) {
             if (locked.store.hidden_work() >= work_max || self.turn.state.is_in_read_gap(self.turn.now)) && may_stop {

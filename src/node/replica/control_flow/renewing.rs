@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use raftkv_api::{LeaseResult, Outcome, Request};
 use raftkv_base::LeaseId;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_interthread::reads::of_refusal;
 
 use crate::context::TurnContext;
@@ -44,7 +44,7 @@ impl Replica {
         if !self.keep_alives.is_renewing(&self.turn) {
             return KeepAliveStep::Propose;
         }
-        if self.turn.now < self.turn.state.shared().served.until() || !holds(Guard::KeepAliveConfirmed) {
+        if self.turn.now < self.turn.state.shared().served.until() || mutant(Guard::KeepAliveConfirmed) {
             return self.try_answer_keep_alive(recipient, id, request, effects);
         }
         let now_ms = self.turn.advance_time();
@@ -87,7 +87,7 @@ impl Replica {
         let now_ms = self.turn.advance_time();
         for (recipient, id, request) in keep_alives {
             let is_unaffected =
-                (are_rights_final && !revoked.contains(&id)) || !holds(Guard::OvertakingKeepAliveSeesLog);
+                (are_rights_final && !revoked.contains(&id)) || mutant(Guard::OvertakingKeepAliveSeesLog);
             let verdict = self.keep_alives.judge(&self.turn, id, now_ms);
             // A refusal is not final, because an unapplied entry may grant the lease.
             if is_intact && is_unaffected && matches!(verdict, KeepAliveVerdict::Renew(_)) {
@@ -117,10 +117,10 @@ impl Replica {
             KeepAliveVerdict::Refuse(refusal) => Err(of_refusal(&refusal)),
             KeepAliveVerdict::Propose => return KeepAliveStep::Propose,
         };
-        let permission = if holds(Guard::KeepAlivePermitted) {
-            self.access.enforce(&self.turn.state, recipient, request)
-        } else {
+        let permission = if mutant(Guard::KeepAlivePermitted) {
             Ok(())
+        } else {
+            self.access.enforce(&self.turn.state, recipient, request)
         };
         let answer = permission.and(lease).map(|lease| {
             self.keep_alives.renew(lease, now_ms);

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{Moment, NodeId, Role, Space};
 use raftkv_interthread::events::ToNet;
 use raftkv_raft::Input;
@@ -256,7 +256,7 @@ impl Replica {
             for (recipient, request) in self.reads.answer_confirmed(&mut self.turn, &self.keep_alives, effects) {
                 self.serve_confirmed(recipient, &request, effects);
             }
-        } else if holds(Guard::KeepAliveBesideLongEntry) {
+        } else if !mutant(Guard::KeepAliveBesideLongEntry) {
             self.serve_keep_alives_beside_long_entry(effects);
         }
     }

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use raftkv_api::access::Caller;
 use raftkv_api::{CapacityLimit, ErrorCode, Reply, Request};
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{Moment, NodeId, Random, Term};
 use raftkv_interthread::events::ToNet;
 
@@ -99,7 +99,7 @@ impl Forwarder {
             deadline,
             request: Some(request.clone()),
         });
-        let caller = if holds(Guard::CallerForwarded) { recipient.caller() } else { Caller::NODE };
+        let caller = if mutant(Guard::CallerForwarded) { Caller::NODE } else { recipient.caller() };
         effects.net.push(ToNet::Forward { to, id, term, caller, request, is_interleaved });
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use raftkv_api::Request;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{Moment, NodeId, Term};
 use raftkv_interthread::events::Origin;
 
@@ -58,7 +58,7 @@ pub struct PendingForwards {
 impl PendingForwards {
     /// `forward_id_first` is the id of the first forwarded request.
     pub fn new(forward_id_first: u64) -> PendingForwards {
-        let forward_id_next = if holds(Guard::ForwardsNumberedOn) { forward_id_first } else { 0 };
+        let forward_id_next = if mutant(Guard::ForwardsNumberedOn) { 0 } else { forward_id_first };
         PendingForwards { forward_id_next, ..PendingForwards::default() }
     }
 

@@ -19,7 +19,7 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use raftkv_api::Request;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{TURN_REQUESTS_MAX, UNCOMMITTED_BYTES_MAX};
 use raftkv_base::{Moment, Term, lowered};
 use raftkv_interthread::events::{Origin, ReplyAddress};
@@ -121,7 +121,7 @@ impl LeaderlessQueue {
         if self.requests.is_empty() && self.at_old_leader.is_empty() {
             return false;
         }
-        let Some(origin) = recipient.origin().filter(|_| holds(Guard::OlderWritesFirst)) else { return false };
+        let Some(origin) = recipient.origin().filter(|_| !mutant(Guard::OlderWritesFirst)) else { return false };
         let first = origin.first_of_connection();
         let earlier = self.at_old_leader.get(&origin.address).and_then(BTreeSet::first);
         let is_write = request.is_write() || origin.is_interleaved;

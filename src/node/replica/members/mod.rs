@@ -36,7 +36,7 @@ use std::time::Duration;
 
 use raftkv_api::ChangeRefusal::{self, Changing, Lagging, LeaderNotReady, TooManyLearners};
 use raftkv_api::{Error, ErrorCode, MemberChange, QuorumFacts, RefusedChange, Reply, Status};
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{MEMBER_CHANGES_LEVEL, PROFILES_LEVEL, RETIRED_IDS_LEVEL};
 use raftkv_base::{ClusterId, InstanceId, LogIndex, Member, MemberProfile, Members, Moment, NodeId, Role, Term};
 use raftkv_health::Problem;
@@ -305,7 +305,7 @@ impl MembershipManager {
     pub fn announce(&mut self, cluster: &mut ClusterState, effects: &mut Effects) {
         let index = cluster.raft().members_index();
         let committed = cluster.raft().members_committed();
-        if index > committed && !holds(Guard::DialedWhenNamed) {
+        if index > committed && mutant(Guard::DialedWhenNamed) {
             return;
         }
         let has_same_indexes = (index, committed) == (self.known.index, self.known.committed);

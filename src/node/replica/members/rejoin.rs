@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raftkv_api::incident::PeerNote;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::REJOIN_LEVEL;
 use raftkv_base::{InstanceId, Members, Moment, NodeId, Role};
 use raftkv_health::{DirectoryAdvice, Problem};
@@ -145,10 +145,10 @@ impl RejoinRequests {
         let Some((answering, since)) = turn.cluster.raft().foreign_directory_of(id) else { return false };
         let is_old_silent = turn.now.since(since) >= self.silence_min && !self.duplicated_at.contains_key(&id);
         turn.cluster.level() >= REJOIN_LEVEL
-            && (is_majority_ready_without(turn, id) || !holds(Guard::RejoinNeedsMajority))
+            && (is_majority_ready_without(turn, id) || mutant(Guard::RejoinNeedsMajority))
             && answering == asking
             && turn.cluster.raft().keeps_up(id)
-            && (is_old_silent || !holds(Guard::RejoinAfterSilence))
+            && (is_old_silent || mutant(Guard::RejoinAfterSilence))
     }
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raftkv_api::ChangeRefusal::{Lagging, TooManyLearners, VotersMissing};
 use raftkv_api::{MemberChange, RefusedChange};
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{CLUSTER_MEMBERS_MAX, MEMBER_CHANGES_LEVEL};
 use raftkv_base::words::nodes;
 use raftkv_base::{Joining, Member, Members, NodeId, is_dialable, is_same_address};
@@ -115,7 +115,7 @@ pub fn next_step(turn: &TurnContext, budget: &DataBudget) -> Option<Members> {
     let members = cluster.raft().view().members;
     for learner in members.learners.iter().filter(|learner| learner.instance.is_none()) {
         if let Some((instance, is_new)) = cluster.peers().get(&learner.id).and_then(|peer| peer.directory())
-            && (is_new || !holds(Guard::RemovedStaysOut))
+            && (is_new || mutant(Guard::RemovedStaysOut))
             && turn.state.has_applied_own_entry(cluster) // an earlier leader may have raised the level
             && can_read_log(cluster, learner)
         {

@@ -19,7 +19,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use raftkv_api::{Reply, Request};
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{EntryId, LogIndex, Moment, Term};
 use raftkv_interthread::reads::{Permit, answer};
 use raftkv_kv::View;
@@ -118,7 +118,7 @@ impl InterleavedReads {
     /// A write has entered the entry `index` at `position`. It has arrived after `earlier_reads` reads.
     #[inline]
     pub fn place(&mut self, earlier_reads: u64, index: LogIndex, position: usize) {
-        if self.has_unplaced() && holds(Guard::ReadBeforeLaterWrites) {
+        if self.has_unplaced() && !mutant(Guard::ReadBeforeLaterWrites) {
             let earlier = take_first(&mut self.unplaced, |read| read.number < earlier_reads);
             self.placed.extend(earlier.map(|read| PlacedRead { read, index, position }));
         }
@@ -137,7 +137,7 @@ impl InterleavedReads {
         if self.rounds.back().is_none_or(|round| round.end < self.arrivals) {
             let id = turn.cluster.request_read_index(turn.now, ConfirmedBy::Majority, &mut effects.raft);
             let index =
-                if holds(Guard::ReadAfterEarlierWrites) { turn.cluster.raft().view().last } else { LogIndex::ZERO };
+                if mutant(Guard::ReadAfterEarlierWrites) { LogIndex::ZERO } else { turn.cluster.raft().view().last };
             self.rounds.push_back(Round { id, end: self.arrivals, index, is_confirmed: false });
         }
     }

@@ -23,7 +23,7 @@ pub(crate) mod verdicts;
 use std::time::Duration;
 
 use raftkv_api::{Reply, Request};
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{LeaseId, LogIndex, Moment, Term};
 use raftkv_interthread::reads::Permit;
 use raftkv_raft::{Outputs, ReadId};
@@ -120,7 +120,11 @@ impl PendingReads {
         }
         let proven = Vec::from_iter(reads.extract_if(.., |(recipient, _)| matches!(recipient, Recipient::Peer { .. })));
         if !proven.is_empty() {
-            self.queue.add_proven(turn, proven, self.last_forwarded_round.filter(|_| holds(Guard::ProvenReadOrdered)));
+            self.queue.add_proven(
+                turn,
+                proven,
+                self.last_forwarded_round.filter(|_| !mutant(Guard::ProvenReadOrdered)),
+            );
         }
         if !reads.is_empty() {
             self.queue.add(turn, reads, ConfirmedBy::Majority, out);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{LogIndex, Moment};
 use raftkv_raft::{Outputs, ReadId};
 
@@ -94,7 +94,7 @@ impl<T> ConfirmationQueue<T> {
     /// Removes the confirmed batches whose index is applied.
     pub fn take_readable(&mut self, turn: &TurnContext) -> Vec<Batch<T>> {
         let readable_to =
-            if holds(Guard::ReadAfterApplied) { turn.state.applied() } else { turn.cluster.raft().view().commit };
+            if mutant(Guard::ReadAfterApplied) { turn.cluster.raft().view().commit } else { turn.state.applied() };
         let mut readable = Vec::new();
         while let Some(entry) = self.confirmed.first_entry().filter(|entry| *entry.key() <= readable_to) {
             readable.extend(entry.remove());

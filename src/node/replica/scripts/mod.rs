@@ -30,7 +30,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftkv_api::redis::{ScriptCall, ScriptForm};
 use raftkv_api::{Answer, CapacityLimit, Error, ErrorCode, Outcome, Request};
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{LogIndex, Moment, lowered};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::client_shares::{SCRIPT_ACTIVITY, SeenActivity};
@@ -162,7 +162,7 @@ impl Scripts {
                 ScriptOutcome::Failed(error) => answer_script(&turn.cluster, &script, [Err(error)], effects),
                 ScriptOutcome::Outdated => self.retry(script),
                 ScriptOutcome::Read(answers)
-                    if turn.now < turn.state.shared().served.until() || !holds(Guard::ScriptReadConfirmed) =>
+                    if turn.now < turn.state.shared().served.until() || mutant(Guard::ScriptReadConfirmed) =>
                 {
                     answer_script(&turn.cluster, &script, results_of(answers), effects)
                 }
@@ -214,7 +214,7 @@ impl Scripts {
                 }
                 Err(error) if error.code == ErrorCode::NoLeader => return_script(turn, forwarder, script, effects),
                 #[cfg(feature = "mutants")]
-                Err(error) if error.code == ErrorCode::OutcomeUnknown && !holds(Guard::ScriptRunsOnce) => {
+                Err(error) if error.code == ErrorCode::OutcomeUnknown && mutant(Guard::ScriptRunsOnce) => {
                     self.queue.push_retry(OpenScript { deadline: turn.now + self.request_timeout, ..script })
                 }
                 Err(error) if error.code == ErrorCode::OutcomeUnknown => {
@@ -289,7 +289,7 @@ impl Scripts {
 
     /// Takes the queued scripts for the next job. It may begin a write pause.
     fn take_ready(&mut self, turn: &TurnContext) -> Vec<OpenScript> {
-        if self.queue.failures_max() < FAILURES_BEFORE_WRITE_PAUSE || !holds(Guard::ScriptWritePause) {
+        if self.queue.failures_max() < FAILURES_BEFORE_WRITE_PAUSE || mutant(Guard::ScriptWritePause) {
             return self.queue.take_job(turn.state.applied(), turn.now + self.request_timeout / 2, turn.state.shared());
         }
         if !self.proposed.is_empty() {

@@ -11,7 +11,7 @@ use std::net::Ipv6Addr;
 use std::sync::Arc;
 
 use raftkv_api::redis::{ScriptCall, ScriptClient};
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{LogIndex, Moment, Term, lowered};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::Requester;
@@ -153,7 +153,7 @@ impl ScriptQueue {
     pub fn take_job(&mut self, applied: LogIndex, soon: Moment, shared: &SharedState) -> Vec<OpenScript> {
         let mut job = self.take_retries();
         let ready =
-            self.arrivals.partition_point(|script| script.commit <= applied || !holds(Guard::ScriptAfterApplied));
+            self.arrivals.partition_point(|script| script.commit <= applied || mutant(Guard::ScriptAfterApplied));
         if self.backlog.is_empty() && job.len() + ready <= self.job_scripts_max {
             job.extend(self.arrivals.drain(..ready));
             return job;

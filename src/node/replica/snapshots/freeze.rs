@@ -1,6 +1,6 @@
 //! Freezes the applied state for a snapshot or a backup.
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{ETCD_LEVEL, LEASES_MAX, ROUTINES_LEVEL, SNAPSHOTS_LEVEL};
 use raftkv_health::wording::without_snapshot;
 use raftkv_kv::{Frozen, Store};
@@ -14,7 +14,7 @@ use crate::jobs::{FrozenState, StateCopy};
 /// A copy of the applied state. `None`: not all members can read a log that begins with a snapshot, or this node's
 /// state is known to be wrong.
 pub fn freeze_for_snapshot(turn: &TurnContext) -> Option<FrozenState> {
-    let freeze = if holds(Guard::AuxiliaryStateInSnapshot) { Store::freeze } else { Store::freeze_for_backup };
+    let freeze = if mutant(Guard::AuxiliaryStateInSnapshot) { Store::freeze_for_backup } else { Store::freeze };
     freeze_with(turn, freeze).map(StateCopy::describe)
 }
 

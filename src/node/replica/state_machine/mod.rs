@@ -12,7 +12,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use raftkv_base::Moment;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{EntryId, LogIndex, Revision, Role};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::users::UsersState;
@@ -186,7 +186,7 @@ impl StateMachine {
 
     /// Tells the watches that any key may change after the revision `before`. The caller holds the write lock during that change.
     pub fn report_gap(&self, before: Revision) {
-        if holds(Guard::PollsWokenByInstall) {
+        if !mutant(Guard::PollsWokenByInstall) {
             self.shared.watch_index.lock().on_gap(before);
         }
     }
@@ -256,7 +256,7 @@ impl StateMachine {
         self.shared.served.publish_level(cluster.level());
         self.publish_integrity(cluster);
         self.shared.status.publish_leaderless(cluster.leaderless_since().filter(|_| leader.is_none()));
-        if until.is_some() || holds(Guard::LeaseGivenUp) {
+        if until.is_some() || !mutant(Guard::LeaseGivenUp) {
             self.shared.served.publish(until);
         }
     }

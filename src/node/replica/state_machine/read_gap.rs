@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use raftkv_base::Moment;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 
 /// A loop retries a read within 10 ms, so a gap must last longer. The gap counts from the start of the turn that ends an entry.
 pub(crate) const READ_GAP: Duration = Duration::from_millis(20);
@@ -42,7 +42,7 @@ impl ReadGaps {
 
     pub fn on_long_entry_complete(&mut self, now: Moment) {
         self.unreadable_for = self.entry_began_at.map_or(Duration::ZERO, |at| self.unreadable_for + now.since(at));
-        if self.unreadable_for >= READ_GAP_INTERVAL && holds(Guard::ReadGapInSeries) {
+        if self.unreadable_for >= READ_GAP_INTERVAL && !mutant(Guard::ReadGapInSeries) {
             self.unreadable_for = Duration::ZERO;
             self.gap_end = now + READ_GAP;
         }

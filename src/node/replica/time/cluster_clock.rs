@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use raftkv_base::Moment;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 
 /// Cluster time is the last applied timestamp plus the local time since then. It never uses the wall clock.
 #[derive(Debug, Default)]
@@ -38,7 +38,7 @@ impl ClusterClock {
     }
 
     pub fn learn(&mut self, timestamp_ms: u64, now: Moment) {
-        if timestamp_ms > self.timestamp_ms || holds(Guard::TimeFromLastTimestamp) {
+        if timestamp_ms > self.timestamp_ms || !mutant(Guard::TimeFromLastTimestamp) {
             self.timestamp_ms = timestamp_ms;
             self.at = Some(now);
         }

@@ -28,7 +28,7 @@ use std::sync::Arc;
 
 use raftkv_api::access::Caller;
 use raftkv_api::{Command, CommandKind, EntryTimes, Envelope, Instruction, Routine};
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{ETCD_LEVEL, LOGGED_RENEWALS_ENVELOPE_VERSION, MARKED_LEASES_ENVELOPE_VERSION};
 use raftkv_base::{Moment, Role, Term};
 use raftkv_raft::{ProposeRefused, Proposed};
@@ -87,7 +87,7 @@ impl TurnContext {
     /// Whether this node leads, and may give entries a timestamp.
     pub fn may_timestamp(&self) -> bool {
         (self.state.has_applied_own_entry(&self.cluster) && !self.time.outage.is_open())
-            || (!holds(Guard::TimestampAfterOwnEntry) && self.cluster.raft().role() == Role::Leader)
+            || (mutant(Guard::TimestampAfterOwnEntry) && self.cluster.raft().role() == Role::Leader)
     }
 
     /// The timestamp for an entry that this leader proposes now.

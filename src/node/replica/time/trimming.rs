@@ -18,7 +18,7 @@
 use std::time::Duration;
 
 use raftkv_api::{CommandKind, HistoryLimitKind, HistoryRetention, HistorySize};
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{DATA_REPORT_INTERVAL, HISTORY_AGE, HISTORY_BYTES};
 use raftkv_base::{Moment, Revision, Term, lowered};
 use raftkv_health::Problem;
@@ -139,7 +139,7 @@ impl HistoryTrimmer {
     }
 
     pub fn maybe_propose(&mut self, turn: &mut TurnContext, budget: &DataBudget, effects: &mut Effects) {
-        if !turn.state.has_applied_own_entry(&turn.cluster) && holds(Guard::TrimByEntry) {
+        if !turn.state.has_applied_own_entry(&turn.cluster) && !mutant(Guard::TrimByEntry) {
             self.compaction_wait = None;
             return;
         }

@@ -4,7 +4,7 @@
 //! bytes could still fill the memory before the next trim of the history. Beyond the limit of this file, writes wait in
 //! their order.
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{ROUTINE_STORED_BYTES_MAX, UNAPPLIED_COPIES_BYTES_MAX};
 use raftkv_base::{LogIndex, Term};
 
@@ -34,7 +34,7 @@ impl UnappliedCopies {
         let mut bytes = self.reserved.bytes;
         let fitting = proposals.iter().take_while(|proposal| {
             bytes += proposal.copied_bytes();
-            bytes <= bytes_max || !holds(Guard::CopiesBounded)
+            bytes <= bytes_max || mutant(Guard::CopiesBounded)
         });
         fitting.count()
     }

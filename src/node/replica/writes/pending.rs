@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use raftkv_api::{Answer, Error, Outcome, Reply};
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{EntryId, LeaseId, LogIndex, Moment, Term};
 use raftkv_interthread::events::ToNet;
 use raftkv_kv::{CommandResult, View};
@@ -206,14 +206,14 @@ impl PendingWrites {
             Some(front) if (front.index, front.position) == (index, position) => self.writes.pop_front()?,
             _ => self.replaced.remove(&(index, term, position))?,
         };
-        (write.term == term || !holds(Guard::ReplyByTerm)).then_some(write)
+        (write.term == term || mutant(Guard::ReplyByTerm)).then_some(write)
     }
 
     /// Another leader has replaced the entries from `index` on in this node's log. They may still take effect: a node
     /// that has them may win an election before the new entries are committed, and then commits the old ones (figure 8
     /// of the Raft paper). So their writes keep waiting.
     pub fn on_truncated(&mut self, index: LogIndex) {
-        let keep = self.writes.partition_point(|write| write.index < index || !holds(Guard::ReplyByTerm));
+        let keep = self.writes.partition_point(|write| write.index < index || mutant(Guard::ReplyByTerm));
         let replaced = self.writes.drain(keep..).filter(|write| write.recipient.is_some());
         self.replaced.extend(replaced.map(|write| ((write.index, write.term, write.position), write)));
     }

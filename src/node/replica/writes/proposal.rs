@@ -10,7 +10,7 @@ use bytes::Bytes;
 use raftkv_api::access::limits::CALLER_BYTES_MAX;
 use raftkv_api::protobuf::{LARGE_WRITE_BYTES_MIN, append_command, encode_envelope_with, encoded_bytes_max};
 use raftkv_api::{Command, CommandKind, EntryTimes, Error, Request, Routine, RunAdmission, WriteRun};
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{
     BATCH_BYTES_MAX, CALLERS_ENVELOPE_VERSION, ENTRY_DATA_BYTES_MAX, ENVELOPE_OPERATIONS_MAX, ENVELOPE_VERSION,
     SESSION_OVERHEAD_BYTES, TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX, WRITES_BYTES_MAX, WRITES_MAX,
@@ -190,7 +190,7 @@ impl Proposal {
 
     /// The most keys that the commands may touch. It counts against an entry's limit on keys.
     fn keys_max(&self) -> usize {
-        let keys_max = |command: &Command| if holds(Guard::EntryKeysBounded) { command.keys_max() } else { 1 };
+        let keys_max = |command: &Command| if mutant(Guard::EntryKeysBounded) { 1 } else { command.keys_max() };
         match self.encoded_run() {
             Some(run) => run.keys_max(),
             None => self.commands.iter().map(keys_max).sum(),

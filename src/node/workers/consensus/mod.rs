@@ -413,8 +413,8 @@ impl Consensus {
 /// Plants a bug for a mutant: the clock stands still from this call on.
 #[cfg(feature = "mutants")]
 fn clock_read_early(clock: impl Fn() -> Moment) -> impl Fn() -> Moment {
-    use raftkv_base::guard::{Guard, holds};
-    let early = (!holds(Guard::ClockAfterEvents)).then(&clock);
+    use raftkv_base::guard::{Guard, mutant};
+    let early = mutant(Guard::ClockAfterEvents).then(&clock);
     move || early.unwrap_or_else(&clock)
 }
 

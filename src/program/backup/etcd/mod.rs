@@ -36,7 +36,7 @@ use raftkv_api::RecordParts;
 use raftkv_api::access::AccessMode;
 use raftkv_api::packing::Pack;
 use raftkv_auth::Access;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{
     ACCESS_LEVEL, ETCD_LEVEL, EXPIRY_OVERHEAD_BYTES, LEASES_MAX, MANY_LEASES_LEVEL, NUMBERED_ROUTINES_LEVEL,
     OLD_VALUE_BYTES_MAX, TTL_MAX, TTL_MIN,
@@ -136,7 +136,7 @@ fn convert<W: Workspace>(
     let mut state = ConvertedState::new(workspace.temporary_file()?, history.last_entry.max(least_revision));
     // A compaction up to the last revision can have removed the deletes of that revision.
     if history.last_change == history.last_entry
-        && (least_revision < history.last_change || !holds(Guard::EtcdLastRevisionWatched))
+        && (least_revision < history.last_change || mutant(Guard::EtcdLastRevisionWatched))
     {
         state.content.last_changes = history.last_keys;
     }

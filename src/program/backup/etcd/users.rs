@@ -9,7 +9,7 @@ use raftkv_api::access::{AccessChange, AccessMode, Caller, NewUser, Permission, 
 use raftkv_auth::secrets::is_usable_hash;
 use raftkv_auth::{Access, ROOT};
 use raftkv_base::counted;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_bbolt::schema::{Role, User, authpb, bucket};
 use raftkv_bbolt::{EtcdDatabase, content};
 use raftkv_disk::ImageError;
@@ -110,7 +110,7 @@ fn text_of(name: Vec<u8>, subject: &str) -> Result<String, ImageError> {
 /// rule grants nothing, whatever its range end is.
 fn rule_of(authpb::Permission { perm_type, key, range_end }: &authpb::Permission) -> Option<Rule> {
     let permission = Permission::ALL.into_iter().find(|known| *known as i32 == *perm_type)?;
-    if key.is_empty() && holds(Guard::EtcdVoidRuleDropped) {
+    if key.is_empty() && !mutant(Guard::EtcdVoidRuleDropped) {
         return None;
     }
     let start = if key[..] == [0] { Bytes::new() } else { key.clone() };

@@ -233,16 +233,16 @@ fn in_new_cluster(
 /// Plants the bugs by which a restored cluster passes for the cluster of the `image`.
 #[cfg(feature = "mutants")]
 fn mutant_about(mut about: SnapshotAbout, image: &SnapshotAbout) -> SnapshotAbout {
-    use raftkv_base::guard::{Guard, holds};
-    if !holds(Guard::RestoredRevisionsNew) {
+    use raftkv_base::guard::{Guard, mutant};
+    if mutant(Guard::RestoredRevisionsNew) {
         about.revision = image.revision;
         about.readable_from = image.revision;
         about.digest = image.digest;
     }
-    if !holds(Guard::RestoredClusterNew) {
+    if mutant(Guard::RestoredClusterNew) {
         Arc::make_mut(&mut about.members.1).cluster = image.members.1.cluster;
     }
-    if !holds(Guard::RestoredPastHidden) {
+    if mutant(Guard::RestoredPastHidden) {
         about.readable_from = Revision::ZERO;
     }
     about

@@ -36,7 +36,7 @@ use std::path::{Path, PathBuf};
 use database::DatabaseFacts;
 use foreign_log::{ForeignLogSign, check_origin, check_owner, restore_position};
 pub(crate) use outdated_log::fence_outdated_log;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_bbolt::EtcdDatabase;
 use raftkv_disk::{TakeoverDirectory, is_etcd_log_file};
 use raftkv_kv::Store;
@@ -202,13 +202,13 @@ pub(crate) fn members_of_snapshot(database: &mut EtcdDatabase<&File>) -> Result<
 }
 
 fn check_content(facts: &DatabaseFacts, store: &V2Store) -> Result<(), TakeoverError> {
-    if facts.has_corrupt_alarm && holds(Guard::EtcdCorruptAlarmRefused) {
+    if facts.has_corrupt_alarm && !mutant(Guard::EtcdCorruptAlarmRefused) {
         return Err(TakeoverError::Refused(format!(
             "etcd has raised the alarm CORRUPT; replace the corrupt member in etcd, and run etcdctl alarm disarm; or disarm \
              it, choose the member that you trust, and {BY_SNAPSHOT}"
         )));
     }
-    if let Some(key) = store.keys.first().filter(|_| holds(Guard::EtcdOldApiKeysRefused)) {
+    if let Some(key) = store.keys.first().filter(|_| !mutant(Guard::EtcdOldApiKeysRefused)) {
         return Err(TakeoverError::Refused(format!(
             "etcd has keys of the v2 API, such as {:?}, and raftkv has no such API; delete them in etcd, or leave them behind \
              and {BY_SNAPSHOT}",
@@ -296,7 +296,7 @@ fn lock_log(paths: Vec<PathBuf>) -> Result<Vec<(PathBuf, File)>, TakeoverError> 
 }
 
 fn check_lock(path: &Path, result: Result<(), Errno>) -> Result<(), TakeoverError> {
-    if !holds(Guard::EtcdFilesLocked) {
+    if mutant(Guard::EtcdFilesLocked) {
         return Ok(());
     }
     result.map_err(|error| match error {

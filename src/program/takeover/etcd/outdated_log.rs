@@ -7,7 +7,7 @@
 use std::fs::File;
 use std::time::SystemTime;
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_disk::{LOG_FENCE, TakeoverDirectory, fence_log};
 
 use super::database::DatabaseFacts;
@@ -46,7 +46,8 @@ fn fence_if_outdated(directory: &TakeoverDirectory) -> Result<(), TakeoverError>
     }
     let is_own = log.owner.is_some_and(|owner| owner.member >> 32 == u64::from(identity.node.get()));
     let precedes_takeover = written <= taken_over && log.last_index().max(log.commit) >= applied;
-    if !(is_own && precedes_takeover) && holds(Guard::RestoredLogUnfenced) {
+    let is_taken_over = is_own && precedes_takeover;
+    if !is_taken_over && !mutant(Guard::RestoredLogUnfenced) {
         return Err(possibly_restored());
     }
     fence_log(&folder)?;

@@ -10,7 +10,7 @@ use std::io::{self, BufRead, Read};
 
 use bytes::Bytes;
 use prost::Message;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 
 use super::checksum::crc32c;
 
@@ -64,7 +64,7 @@ pub(super) fn read_records(
             return Ok(FileEnd::Torn);
         }
         let is_intact = |record: &WalRecord| match *crc {
-            Some(previous) => record.crc == crc32c(previous, &record.data) || !holds(Guard::EtcdRecordChecked),
+            Some(previous) => record.crc == crc32c(previous, &record.data) || mutant(Guard::EtcdRecordChecked),
             None => record.kind == CHECKSUM,
         };
         match WalRecord::decode(body.slice(..length as usize)).ok().filter(is_intact) {
@@ -75,7 +75,7 @@ pub(super) fn read_records(
                 }
             }
             None if has_unwritten_sector(&body, offset + HEAD_BYTES) => return Ok(FileEnd::Torn),
-            None if !holds(Guard::EtcdDamageToldFromTorn) => return Ok(FileEnd::Torn),
+            None if mutant(Guard::EtcdDamageToldFromTorn) => return Ok(FileEnd::Torn),
             None => return Err(invalid(format!("the record at byte {offset} fails its checksum"))),
         }
         offset += HEAD_BYTES + padded;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 
 use super::database::DatabaseFacts;
 use super::unreadable;
@@ -27,7 +27,7 @@ impl LogReplay<'_> {
     ) -> Result<V2Store, TakeoverError> {
         let facts = self.facts;
         let mut store = self.begin_at_snapshot(log, read_snapshot)?;
-        if log.commit > log.last_index() && holds(Guard::EtcdLogComplete) {
+        if log.commit > log.last_index() && !mutant(Guard::EtcdLogComplete) {
             return Err(TakeoverError::damaged(self.wal_dir, format!("the committed entry {} is missing", log.commit)));
         }
         let committed = log.commit.max(facts.applied);

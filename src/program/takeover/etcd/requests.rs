@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use prost::{Message, Oneof};
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_bbolt::schema::CORRUPT_ALARM;
 
 const NORMAL_ENTRY: i32 = 0;
@@ -29,7 +29,7 @@ impl RequestEffect {
             NORMAL_ENTRY if data.is_empty() => None,
             NORMAL_ENTRY => match RequestEnvelope::decode(data.clone()) {
                 Ok(RequestEnvelope { request: Some(request) }) => RequestEffect::of_request(request),
-                Ok(_) => holds(Guard::EtcdUnknownRequestWrites).then_some(unknown),
+                Ok(_) => (!mutant(Guard::EtcdUnknownRequestWrites)).then_some(unknown),
                 // Requests of the v2 API mostly have no envelope.
                 Err(_) => V2Request::decode(data).map_or(Some(unknown), RequestEffect::of_v2_request),
             },

@@ -17,7 +17,7 @@ use std::io;
 
 use bytes::Bytes;
 use prost::Message;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use serde_json::Value;
 
 use super::checksum::crc32c;
@@ -132,7 +132,7 @@ impl V2Store {
 
     /// A member that `configuration` lacks keeps its listed role: after a restore, the database has that of the old cluster.
     pub fn take_roles_from(&mut self, configuration: &RaftConfiguration) {
-        if !holds(Guard::EtcdLearnerKept) {
+        if mutant(Guard::EtcdLearnerKept) {
             return;
         }
         for id in &configuration.voters {
@@ -226,7 +226,7 @@ impl V2Store {
         let new = EtcdMember { is_learner: change.kind == ADD_LEARNER, ..member_of(id, &json, &json) };
         let others = || self.members.values().filter(|member| member.id != id);
         let has_own_urls = others().flat_map(|member| &member.peer_urls).all(|url| !new.peer_urls.contains(url))
-            || !holds(Guard::EtcdRefusedChangeIgnored);
+            || mutant(Guard::EtcdRefusedChangeIgnored);
         // A flag sets the limit of learners, so only the database tells whether etcd has taken a further one.
         let is_further_learner = new.is_learner && others().any(|member| member.is_learner);
         let is_within_limit = !is_further_learner || buckets.members.contains_key(&id) || buckets.removed.contains(&id);
@@ -244,7 +244,7 @@ impl V2Store {
             }
             (UPDATE, Some(member)) if has_own_urls => {
                 member.peer_urls = new.peer_urls;
-                member.is_learner &= holds(Guard::EtcdLearnerKept);
+                member.is_learner &= !mutant(Guard::EtcdLearnerKept);
                 if member.is_learner {
                     self.updated_learners.insert(id);
                 }

@@ -4,7 +4,7 @@ use std::io;
 
 use bytes::Bytes;
 use prost::Message;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 
 use super::records::{ENTRY, HARD_STATE, METADATA, SNAPSHOT, WalRecord, invalid};
 use super::requests::RequestEffect;
@@ -84,7 +84,7 @@ impl EtcdLog {
         if !(self.complete_after..=self.last_index()).contains(&previous) {
             self.complete_after = previous;
         }
-        if holds(Guard::EtcdEntryReplaces) {
+        if !mutant(Guard::EtcdEntryReplaces) {
             self.truncate(previous);
         }
         self.term_ends.pop_if(|end| end.term == term);

@@ -1,7 +1,7 @@
 //! Handles the requests of a call that lack a leader or capacity. It gathers the facts, and [`wait_policy`] decides.
 
 use raftkv_api::ErrorCode;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 
 use super::{Call, CallState, ClientLibrary, Dialect};
 use crate::host::CallHost;
@@ -51,7 +51,7 @@ impl Call {
     fn is_redirectable(&self) -> bool {
         accepts_redirection(self.io.options)
             && self.method.is_redirectable()
-            && (self.is_at_first_request || !holds(Guard::RedirectedWithoutEffect))
+            && (self.is_at_first_request || mutant(Guard::RedirectedWithoutEffect))
     }
 
     fn decide(&self, pending: &PendingRequests, effect: Effect, node: &dyn CallHost) -> WaitDecision {
@@ -74,7 +74,7 @@ impl Call {
     #[cold]
     pub(super) fn on_errors(&mut self, mut pending: PendingRequests, node: &mut dyn CallHost) {
         // The node has got these requests, and may have forwarded or appended them. So only reads can be redirected.
-        let only_reads = !pending.has_write() || !holds(Guard::RedirectedWithoutEffect);
+        let only_reads = !pending.has_write() || mutant(Guard::RedirectedWithoutEffect);
         let effect = if only_reads && pending.all_lack_leader() { Effect::None } else { Effect::Possible };
         let decision = self.decide(&pending, effect, node);
         if decision == WaitDecision::Redirect {

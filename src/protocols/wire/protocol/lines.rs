@@ -5,7 +5,7 @@ use raftkv_api::{
     CloseReason, Error, ErrorCode, IfNotLeading, ReadBy, Record, Reply, Request, SimpleRead, SimpleRequest,
     TraceCommand,
 };
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::LINE_BYTES_MAX;
 
 use super::listing::{ListingCursor, PagedAnswer};
@@ -233,7 +233,7 @@ impl Protocol for Lines {
         }
         // A web page can make a browser send an HTTP request to a port on loopback. The page chooses the body, whose
         // lines would run as commands.
-        if is_first && crate::looks_like_http(line) && holds(Guard::HttpRefused) {
+        if is_first && crate::looks_like_http(line) && !mutant(Guard::HttpRefused) {
             return Next::Last { answer: http_answer(), reason: CloseReason::Http };
         }
         self.on_line(line, found.is_some())

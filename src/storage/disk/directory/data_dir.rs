@@ -21,7 +21,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{MEMBER_FOLDER_LEVEL, data_format_of};
 use raftkv_base::{ClusterId, InstanceId, NodeId};
 use raftkv_raft::HistoryConflict;
@@ -181,7 +181,7 @@ impl DataDir {
 
     /// Records durably that two histories exist. Each later [`DataDir::open_log`] reports it.
     pub fn mark_conflict(&self, conflict: HistoryConflict) -> io::Result<()> {
-        if !holds(Guard::ConflictMarked) {
+        if mutant(Guard::ConflictMarked) {
             return Ok(());
         }
         conflict_mark::write(&*self.disk, self.instance(), conflict)

@@ -42,7 +42,7 @@
 use std::sync::Arc;
 
 use raftkv_api::RecordParts;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{KEY_BYTES_MAX, SNAPSHOT_CHUNK_BYTES_MAX, VALUE_BYTES_MAX};
 use raftkv_base::{EntryId, LogIndex, Members, Revision, Term};
 use raftkv_kv::BadRecord;
@@ -190,7 +190,7 @@ pub(in super::super) fn payload_bytes(header: &[u8]) -> Result<usize, Unreadable
 fn check_chunk(chunk: &[u8], length: usize, number: u32) -> Result<ChunkKind, Unreadable> {
     let (written, rest) = chunk.split_at(CHUNK_HEADER_BYTES + length);
     let is_intact = be_u32(written, 12) == chunk_checksum(written) && is_zero(rest);
-    if !is_intact && holds(Guard::ChunkChecked) {
+    if !is_intact && !mutant(Guard::ChunkChecked) {
         return damaged(format!("chunk {number} fails its checksum"));
     }
     if be_u32(written, 4) != number {

@@ -4,7 +4,7 @@
 use std::io;
 use std::sync::Arc;
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{ClusterId, EntryId, LogIndex, Members};
 
 use super::format::{HEAD_OFFSETS, Head, SnapshotAbout};
@@ -297,7 +297,7 @@ impl FoundSnapshots {
 
     /// Makes the heads durable from which the start has learnt where the log begins. Nothing may be removed before that.
     pub fn settle_heads(&self, disk: &dyn Disk) -> io::Result<()> {
-        let mut unsettled = self.unsettled.iter().filter(|_| holds(Guard::HeadsRewritten));
+        let mut unsettled = self.unsettled.iter().filter(|_| !mutant(Guard::HeadsRewritten));
         unsettled.try_for_each(|(name, head)| write_head_again(disk, name, head))
     }
 

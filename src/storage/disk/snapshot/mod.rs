@@ -62,7 +62,7 @@ use interval::SnapshotInterval;
 pub use load::{Loading, LoadingStep};
 use names::snapshot_name;
 use parking_lot::Mutex;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::SNAPSHOT_PART_BYTES;
 use raftkv_base::{EntryId, LogIndex, NodeId};
 use raftkv_kv::Frozen;
@@ -100,7 +100,7 @@ fn sync_folder(disk: &dyn Disk, folder: &str) -> io::Result<()> {
 
 /// Makes the names of the snapshots durable, and those that were removed.
 fn sync_names(disk: &dyn Disk) -> io::Result<()> {
-    if holds(Guard::SnapshotNamesSynced) { sync_folder(disk, SNAPSHOT_DIR) } else { Ok(()) }
+    if mutant(Guard::SnapshotNamesSynced) { Ok(()) } else { sync_folder(disk, SNAPSHOT_DIR) }
 }
 
 /// Writes both copies of the head, and makes the whole file durable.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use raftkv_api::RecordParts;
 use raftkv_base::EntryId;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::LEAN_STORAGE_LEVEL;
 use raftkv_kv::Digest;
 
@@ -152,7 +152,7 @@ pub(super) fn read_about(reader: &mut ChunkReader, last: EntryId) -> Result<Snap
     let ChunkContent::About(about) = reader.next(|_| Ok(()))? else {
         return Err(Damage::at(&reader.name, HEAD_BYTES, "its first chunk does not describe it").into());
     };
-    if about.last != last && holds(Guard::SnapshotOfItsEntry) {
+    if about.last != last && !mutant(Guard::SnapshotOfItsEntry) {
         let entry = |id: EntryId| format!("entry {} of term {}", id.index, id.term);
         let what = format!("it has the state after {}, and not after {}", entry(about.last), entry(last));
         return Err(Damage::at(&reader.name, HEAD_BYTES, what).into());

@@ -10,7 +10,7 @@
 
 use std::io;
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{EntryId, LogIndex};
 
 use super::format::Head;
@@ -30,7 +30,7 @@ pub(super) fn remake_head(
 ) -> Result<Option<Head>, OpenError> {
     let Some(term) = named.term else { return Ok(None) };
     let last = EntryId { index: named.index, term };
-    let counted_from = named.counted_from.filter(|_| holds(Guard::ReplacedLogNamed));
+    let counted_from = named.counted_from.filter(|_| !mutant(Guard::ReplacedLogNamed));
     // Otherwise this snapshot has replaced the log that goes on after the one before.
     let is_same_log = |before: &&Head| counted_from.is_none_or(|first| first == before.origin.counted_from);
     let origin = match before.filter(is_same_log) {

@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{Entry, LogIndex};
 use raftkv_raft::MissingEntry;
 
@@ -301,7 +301,7 @@ fn is_lost_in(entry: &Entry, batch: &DamagedBatch) -> bool {
         Some(header) => header.kind == RecordKind::Entry(entry.kind) && header.checksum == crc32fast::hash(&entry.data),
         None => true,
     };
-    let is_unchecked = !holds(Guard::RefillChecked);
+    let is_unchecked = mutant(Guard::RefillChecked);
     (entry.term == batch.written.run.term || is_unchecked)
         && batch.live().any(|lost| lost.index == entry.index && (is_it(lost) || is_unchecked))
 }

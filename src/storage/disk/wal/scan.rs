@@ -23,7 +23,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 
 use super::record::{BatchHeader, EntryRange, extent_max, sectors_of};
 use super::salvage::{LogRecord, Payload, SectorState, whole};
@@ -300,7 +300,7 @@ impl Survey {
     pub fn tail_state(self) -> TailState {
         let complete = self.own.map(|own| (sectors_of(own.header.run.length) * SECTOR_BYTES) as u64);
         match self.corruption {
-            Some(corruption) if holds(Guard::DamageToldFromTorn) => TailState::Damaged(corruption),
+            Some(corruption) if !mutant(Guard::DamageToldFromTorn) => TailState::Damaged(corruption),
             None if self.torn.bytes == 0 => TailState::Nothing,
             None if complete == Some(self.torn.bytes) && !self.half_written => {
                 TailState::Damaged(Corruption { location: self.origin, what: "a record fails its checksum".into() })

@@ -31,7 +31,7 @@
 //! A reused segment holds the sectors of its previous use in place of zeros. `reuse` extends the table for them.
 
 use crc32fast::Hasher;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 
 pub(crate) const SECTOR_BYTES: usize = 512;
 const TRAILER_BYTES: usize = 20;
@@ -151,7 +151,7 @@ pub(crate) fn inspect(sector: &[u8], location: SectorLocation) -> Sector {
     }
     let tag = SectorTag { incarnation: be_u32(sector, INCARNATION), batch: batch_of(sector) };
     let claims = (SectorMark::from_byte(sector[SECTOR_BYTES - 1]).is_some() && tag.incarnation != 0).then_some(tag);
-    let is_intact = be_u32(sector, CHECKSUM) == checksum(sector, location) || !holds(Guard::SectorChecked);
+    let is_intact = be_u32(sector, CHECKSUM) == checksum(sector, location) || mutant(Guard::SectorChecked);
     if claims.is_none() || !is_intact {
         return Sector::Invalid { claims };
     }
@@ -162,7 +162,7 @@ pub(crate) fn inspect(sector: &[u8], location: SectorLocation) -> Sector {
 
 fn checksum(sector: &[u8], location: SectorLocation) -> u32 {
     let mut hasher = Hasher::new();
-    if holds(Guard::SectorOffsetSealed) {
+    if !mutant(Guard::SectorOffsetSealed) {
         let location = u128::from(location.segment) << 64 | u128::from(location.offset);
         hasher.update(&location.to_be_bytes());
     }

@@ -19,7 +19,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::LOG_FORMAT_VERSION;
 use raftkv_base::{HardState, NodeId, Term};
 
@@ -187,7 +187,7 @@ fn read_block(file: &dyn DiskFile, which: usize) -> io::Result<Vec<u8>> {
 /// The inner `Err` says what is wrong with a damaged slot.
 fn decode(block: &[u8]) -> Result<Result<Content, String>, OpenError> {
     let slot = &block[..SECTOR_BYTES];
-    let is_whole = be_u32(slot, CHECKSUM) == crc32fast::hash(&slot[..CHECKSUM]) || !holds(Guard::SlotChecked);
+    let is_whole = be_u32(slot, CHECKSUM) == crc32fast::hash(&slot[..CHECKSUM]) || mutant(Guard::SlotChecked);
     if &slot[..8] != MAGIC || !is_whole {
         return Ok(Err("it fails its checksum or can't be read".into()));
     }
@@ -212,7 +212,7 @@ fn decode(block: &[u8]) -> Result<Result<Content, String>, OpenError> {
 /// Forgets the term and the vote if both slots are damaged.
 #[cfg(feature = "mutants")]
 fn mutant_reset_damaged_slots(slots: [Result<Content, String>; 2]) -> [Result<Content, String>; 2] {
-    if holds(Guard::BadSlotsStop) || slots.iter().any(Result::is_ok) {
+    if !mutant(Guard::BadSlotsStop) || slots.iter().any(Result::is_ok) {
         return slots;
     }
     [Content { counter: 1, state: HardState::default() }; 2].map(Ok)

@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use raftkv_base::guard::{Guard, asserting, holds};
+use raftkv_base::guard::{Guard, asserting, mutant};
 use raftkv_base::limits::PROFILES_LEVEL;
 use raftkv_base::{ClusterId, Entry, EntryKind, LogIndex, Members, Moment, Space, decode_level};
 use raftkv_raft::{Install, Persist, Recovered};
@@ -179,7 +179,7 @@ impl Wal {
         let hard_state = batch.iter().rev().find_map(|persist| persist.hard_state);
         if let Some(state) = hard_state.filter(|state| *state != self.slots.state()) {
             assert!(state.term >= self.slots.state().term, "term {} after {}", state.term, self.slots.state().term);
-            if holds(Guard::VotePersisted) {
+            if !mutant(Guard::VotePersisted) {
                 self.slots.set(state);
             }
         }
@@ -203,7 +203,7 @@ impl Wal {
     /// segment.
     pub fn resume(&mut self) -> Result<(), WalError> {
         let Some(Unwritten { install, entries }) =
-            self.interrupted.take().filter(|_| holds(Guard::RefusedWriteRepeated))
+            self.interrupted.take().filter(|_| !mutant(Guard::RefusedWriteRepeated))
         else {
             return Ok(());
         };
@@ -229,7 +229,7 @@ impl Wal {
                 self.interrupted = Some(Unwritten { install, entries });
                 return WalError::DiskFull(error);
             }
-            self.failed = Some(error.to_string()).filter(|_| holds(Guard::FailureRemembered));
+            self.failed = Some(error.to_string()).filter(|_| !mutant(Guard::FailureRemembered));
             WalError::Failed(error)
         })
     }
@@ -246,7 +246,7 @@ impl Wal {
         });
         let installed = install.map(|install| snapshot::received_level(&*self.disk, install.last));
         let level = announced.chain(installed).map(|level| level.unwrap_or(u32::MAX)).max();
-        if let Some(level) = level.filter(|_| holds(Guard::FormatRaisedFirst)) {
+        if let Some(level) = level.filter(|_| !mutant(Guard::FormatRaisedFirst)) {
             let identity = self.identity.as_ref().expect("the log was opened in a data directory");
             identity.raise_format(level)?;
             self.allocator.spares().on_format(identity.get().format);
@@ -343,7 +343,7 @@ impl Wal {
         assert!(length <= limit, "entry {} has {length} bytes, but {limit} is the limit", entry.index);
         let term = self.slots.state().term;
         assert!(
-            entry.term <= term || !holds(Guard::VotePersisted) || !asserting(),
+            entry.term <= term || mutant(Guard::VotePersisted) || !asserting(),
             "entry {} has term {}, but {term} was persisted",
             entry.index,
             entry.term
@@ -362,14 +362,14 @@ impl Wal {
         let blocks = self.encoder.encode(&header, records, location, self.tag, segment.mark());
         let begun = self.timer.as_ref().map(|timer| (timer.clock)());
         let whole = segment.file.write_blocks(location.offset, blocks);
-        if holds(Guard::ShortWriteNoticed) {
+        if !mutant(Guard::ShortWriteNoticed) {
             whole?;
         }
-        if holds(Guard::LogSynced) {
+        if !mutant(Guard::LogSynced) {
             let synced = segment.file.sync_data();
             #[cfg(feature = "mutants")]
             let synced = crate::mutants::retry_failed_sync(synced, &*segment.file);
-            if holds(Guard::SyncErrorStops) {
+            if !mutant(Guard::SyncErrorStops) {
                 synced?;
             }
         }

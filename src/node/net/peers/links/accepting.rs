@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 
 use bytes::BytesMut;
 use raftkv_api::CloseReason;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{InstanceId, Member, NodeId, is_dialable};
 use raftkv_interthread::cluster_events::ClusterEventKind;
 use raftkv_interthread::events::{ConnectionId, FromNet};
@@ -160,7 +160,7 @@ impl Links {
     fn maybe_leave_hung_process(&mut self, io: &mut impl LinkIo, from: &Identity) {
         let Some(known) = self.me.known_directory(from).filter(|known| *known != from.instance) else { return };
         if self.links.get(&from.id).and_then(Link::reached).is_some_and(|reached| reached.instance == known)
-            && holds(Guard::SuccessorDialed)
+            && !mutant(Guard::SuccessorDialed)
         {
             let why = "it is silent, and a process with another data directory has connected under its id";
             self.lose_link(io, from.id, CloseReason::Superseded, why);
@@ -256,7 +256,7 @@ fn may_dial(detector: &DuplicateDetector, instance: InstanceId, known: Option<In
         None => false,
         Some(known) if known == instance => !detector.has_copy(),
         // Another directory counts for nothing. It may be the member's successor, and sends no further hello once it has the link.
-        Some(_) => holds(Guard::SuccessorDialed),
+        Some(_) => !mutant(Guard::SuccessorDialed),
     }
 }
 

@@ -8,7 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use bytes::Bytes;
 use raftkv_api::{CloseReason, sentences};
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{LogIndex, Member, NodeId, is_dialable, is_same_address};
 use raftkv_interthread::events::FromNet;
 use raftkv_wire::{BadFrame, Hello, HelloReply, Identity};
@@ -40,7 +40,7 @@ impl Links {
             new.addresses = link.addresses.relisted(member.address.clone(), &link.dialed_address);
             if link.is_up()
                 && is_same_address(&link.dialed_address, &member.address)
-                && holds(Guard::FollowedMoveKeepsLink)
+                && !mutant(Guard::FollowedMoveKeepsLink)
             {
                 // The log notes a move that this link has followed already. A new connection would only lose the
                 // messages in flight.

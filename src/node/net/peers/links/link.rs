@@ -13,7 +13,7 @@ use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{MEMBER_CHANGES_LEVEL, READ_INDEX_LEVEL, SNAPSHOTS_LEVEL};
 use raftkv_base::url::Url;
 use raftkv_base::{ClusterId, Member, Moment};
@@ -278,7 +278,7 @@ impl Link {
             | LinkState::Connecting { until, .. }
             | LinkState::Handshaking { until, .. } => Some(until),
             LinkState::Resolving => None,
-            LinkState::Up(_) if !holds(Guard::StalledLinkClosed) => None,
+            LinkState::Up(_) if mutant(Guard::StalledLinkClosed) => None,
             LinkState::Up(_) => self.stalled_since.map(|since| since + limits.link_write_deadline),
         }
     }

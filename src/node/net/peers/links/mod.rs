@@ -34,7 +34,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use raftkv_api::CloseReason;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{ClusterId, Member, Moment, NodeId, Random, Term};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{ConnectionId, FromNet, KnownMembers};
@@ -253,7 +253,7 @@ impl Links {
                 roster.peer_counters.remove(&id);
             });
             if let Some(inbound) = self.inbound_connection(id)
-                && holds(Guard::FormerPeerIgnored)
+                && !mutant(Guard::FormerPeerIgnored)
             {
                 self.close_inbound(io, inbound, CloseReason::NotAPeer);
             }

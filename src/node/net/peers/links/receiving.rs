@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use raftkv_api::CloseReason;
 use raftkv_api::incident::PeerNote;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{InstanceId, Moment, NodeId};
 use raftkv_interthread::events::{ConnectionId, FromNet};
 use raftkv_raft::Body;
@@ -21,7 +21,7 @@ impl Links {
     pub fn on_read(&mut self, now: Moment, from: NodeId, socket_bytes: usize, end: InputEnd) {
         let Some(inbound) = self.inbound.get_mut(&from) else { return };
         inbound.arrival.on_read(now, socket_bytes, end);
-        if inbound.arrival.is_progressing(now) && holds(Guard::ArrivingFrameCounts) {
+        if inbound.arrival.is_progressing(now) && !mutant(Guard::ArrivingFrameCounts) {
             self.arrivals_due.get_or_insert(now + REPORT_INTERVAL);
         }
     }

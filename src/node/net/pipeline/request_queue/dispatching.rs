@@ -6,7 +6,7 @@
 //! The connection's event loop runs this code. The code does no I/O and reads no clock.
 
 use raftkv_api::{IfNotLeading, Request};
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{KEY_BYTES_MAX, SMALL_CLIENT_BYTES};
 use raftkv_base::lowered;
 use raftkv_interthread::memory_shares::SMALL_ANSWER_BYTES;
@@ -129,7 +129,7 @@ impl RequestQueue {
 
     /// Whether the next waiting request may be released now.
     pub(super) fn may_dispatch(&self, request: &Request, if_not_leading: IfNotLeading, admission: &Admission) -> bool {
-        if !holds(Guard::PipelineOrdered) {
+        if mutant(Guard::PipelineOrdered) {
             return true;
         }
         if request.is_write() {

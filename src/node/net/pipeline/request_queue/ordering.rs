@@ -16,7 +16,7 @@
 //! The connection's event loop runs this code. The code does no I/O and reads no clock.
 
 use raftkv_api::{IfNotLeading, Request};
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 
 /// The kinds of writes that differ in which other writes may be in flight with them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -38,7 +38,7 @@ impl WriteOrder {
             WriteOrder::Script
         } else if write.revokes_lease() {
             WriteOrder::Revocation
-        } else if write.is_unnumbered_keep_alive() && holds(Guard::KeepAliveOrdered) {
+        } else if write.is_unnumbered_keep_alive() && !mutant(Guard::KeepAliveOrdered) {
             WriteOrder::KeepAlive
         } else {
             WriteOrder::Ordinary

@@ -43,7 +43,7 @@
 use raftkv_api::access::Credentials;
 use raftkv_api::views::IfNotLeadingView;
 use raftkv_api::{ErrorCode, IfNotLeading, Reply, Request};
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{NodeId, Role, Term};
 use raftkv_interthread::events::ReplyAddress;
 
@@ -151,7 +151,7 @@ impl<'a> RoutingFacts<'_, 'a> {
             Decision::Serve
         } else if cluster.lacks_snapshot() {
             Decision::Refuse(no_leader_reply(self.turn))
-        } else if cluster.raft().role() == Role::Leader && (is_for_this_term || !holds(Guard::ForwardInItsTerm)) {
+        } else if cluster.raft().role() == Role::Leader && (is_for_this_term || mutant(Guard::ForwardInItsTerm)) {
             Decision::Serve
         } else {
             // In a later term, the request could take effect after newer requests of the same client.
@@ -236,7 +236,7 @@ impl<'a> RoutingFacts<'_, 'a> {
         let unfit = if route.may_be_stale() { why_no_stale_image(self.turn) } else { why_no_image(&self.turn.cluster) };
         if let Some(why) = unfit {
             self.refuse(ErrorCode::NoSnapshot, why)
-        } else if route.may_be_stale() || !holds(Guard::ImageWaitsLikeRead) {
+        } else if route.may_be_stale() || mutant(Guard::ImageWaitsLikeRead) {
             Decision::BackUpUnconfirmed(route)
         } else {
             self.for_this_node_only()

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use raftkv_api::routine::Renewal;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{LeaseId, LogIndex};
 use raftkv_kv::LeaseHead;
 
@@ -39,13 +39,13 @@ impl DelayedKeepAlives {
 
     /// Whether the log may have delayed keep-alives after the entry at `index`.
     pub fn may_follow(&self, index: LogIndex) -> bool {
-        index < self.until && holds(Guard::DelayedKeepAliveGetsTtl)
+        index < self.until && !mutant(Guard::DelayedKeepAliveGetsTtl)
     }
 
     /// Whether the leader may renew `lease`, which has got a new mark from the delayed entries up to `applied`.
     pub fn may_renew(&self, lease: LeaseHead, applied: LogIndex) -> bool {
         let is_ending = self.removals.get(&lease.id).is_some_and(|index| *index > applied)
-            && holds(Guard::DelayedKeepAliveSeesRemoval);
+            && !mutant(Guard::DelayedKeepAliveSeesRemoval);
         let mut renewals = self.renewals.range((lease.id, 0)..=(lease.id, u64::MAX));
         let is_own_renewal = renewals.any(|((_, at_ms), _)| lease.deadline_from(*at_ms) == lease.deadline_ms);
         !is_ending && !is_own_renewal

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use raftkv_base::LeaseId;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_interthread::lease_ends::{EndRows, LeaseEnd};
 use raftkv_kv::{LeaseHead, View};
 
@@ -34,7 +34,7 @@ impl EndTable {
     }
 
     pub fn renew(&mut self, lease: LeaseHead, now_ms: u64) {
-        if holds(Guard::RenewalRemembered) {
+        if !mutant(Guard::RenewalRemembered) {
             self.set(lease, now_ms);
         }
     }

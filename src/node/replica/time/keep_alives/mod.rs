@@ -32,7 +32,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftkv_api::routine::Renewal;
 use raftkv_api::{CommandKind, Instruction, Routine};
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{EXPIRED_KEYS_MAX, LOGGED_RENEWALS_LEVEL, MARKED_LEASES_LEVEL};
 use raftkv_base::{LeaseId, LogIndex, Moment, Role, Term, lowered};
 use raftkv_interthread::lease_ends::KnownEnds;
@@ -115,7 +115,7 @@ impl KeepAlives {
         if !turn.state.has_applied_own_entry(&turn.cluster) || !turn.may_timestamp() || !turn.state.is_settled() {
             return;
         }
-        if turn.state.store().view().marked_lease_count() == 0 || !holds(Guard::InheritedMarksRemoved) {
+        if turn.state.store().view().marked_lease_count() == 0 || mutant(Guard::InheritedMarksRemoved) {
             self.phase = RenewalPhase::Renewing { from: LogIndex::ZERO, inherited_ms: 0 };
             return;
         }
@@ -128,7 +128,7 @@ impl KeepAlives {
     /// Whether this node leads, and all marks in its state come from its own term.
     pub fn is_renewing(&self, turn: &TurnContext) -> bool {
         let RenewalPhase::Renewing { from, .. } = self.phase else { return false };
-        let has_inherited = turn.state.applied() >= from || !holds(Guard::RenewalAfterInheritedMarks);
+        let has_inherited = turn.state.applied() >= from || mutant(Guard::RenewalAfterInheritedMarks);
         has_inherited && led_term(&turn.cluster) == self.term && turn.cluster.level() >= MARKED_LEASES_LEVEL
     }
 
@@ -141,8 +141,8 @@ impl KeepAlives {
             Ok(lease) => lease,
             Err(refusal) => return KeepAliveVerdict::Refuse(refusal),
         };
-        let is_marked = lease.is_marked() || !holds(Guard::RenewalOnlyIfMarked);
-        let is_before_end = now_ms < self.ends.end_ms(lease) || !holds(Guard::RenewalBeforeEnd);
+        let is_marked = lease.is_marked() || mutant(Guard::RenewalOnlyIfMarked);
+        let is_before_end = now_ms < self.ends.end_ms(lease) || mutant(Guard::RenewalBeforeEnd);
         if is_marked && is_before_end { KeepAliveVerdict::Renew(lease) } else { KeepAliveVerdict::Propose }
     }
 
@@ -217,7 +217,7 @@ impl KeepAlives {
         }
         self.note_logged_keep_alives(&turn.state, turn.time.now_ms());
         self.ends.prune(turn.state.store().view());
-        holds(Guard::SilentLeaseUnmarked) && self.propose_removals(turn, effects)
+        !mutant(Guard::SilentLeaseUnmarked) && self.propose_removals(turn, effects)
     }
 
     /// Enters the keep-alives that were applied since the last call into the table. Later entries have no earlier timestamps.

@@ -35,7 +35,7 @@ mod reporting;
 use std::collections::BTreeMap;
 
 use raftkv_api::{Command, ErrorCode, Reply};
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{HISTORY_DATA_PERCENT, MEMORY_SHORT_PERCENT, WATCH_SETS_BYTES_MIN};
 use raftkv_base::{LogIndex, Members, NodeId, Space, lowered};
 use raftkv_health::DataLimit;
@@ -317,7 +317,7 @@ impl DataBudget {
     pub fn refuse_growth(&mut self, turn: &TurnContext, batch: &mut WriteBatch<'_>, effects: &mut Effects) -> u64 {
         let limit = match self.check {
             GrowthCheck::Quota => return self.refuse_beyond_quota(turn, batch, effects),
-            GrowthCheck::DataLimit(limit) if holds(Guard::DataBounded) => limit,
+            GrowthCheck::DataLimit(limit) if !mutant(Guard::DataBounded) => limit,
             GrowthCheck::DataLimit(_) | GrowthCheck::Off => return 0,
         };
         self.reserved.release(turn.state.applied());

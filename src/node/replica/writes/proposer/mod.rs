@@ -7,7 +7,7 @@ pub(crate) mod batch;
 mod preparation;
 
 use raftkv_api::{Command, CommandKind, LeaseCommand, Request};
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::BATCH_BYTES_MAX;
 use raftkv_base::{Moment, Term, lowered};
 
@@ -63,7 +63,7 @@ impl Proposer {
     /// Removes the writes that this node has accepted in another term than `leads_in`. If such a write took effect now, it
     /// could overtake a newer request of the same client.
     pub fn take_stale(&mut self, leads_in: Option<Term>) -> Vec<(Recipient, Request)> {
-        let is_stale = |proposal: &mut Proposal| Some(proposal.term()) != leads_in && holds(Guard::StaleWriteRefused);
+        let is_stale = |proposal: &mut Proposal| Some(proposal.term()) != leads_in && !mutant(Guard::StaleWriteRefused);
         if !self.queue.iter_mut().any(is_stale) {
             return Vec::new();
         }

@@ -18,7 +18,7 @@
 use std::ops::ControlFlow;
 
 use raftkv_api::{CommandKind, Envelope, ErrorCode, LeaseCommand, Reply};
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{
     ACCESS_LEVEL, COMPARISONS_LEVEL, ETCD_LEVEL, EXPIRY_LEVEL, KEY_LISTS_LEVEL, REDIS_LEVEL, ROUTINES_LEVEL,
     SESSION_BASE_MAX, TRANSACTIONS_LEVEL,
@@ -74,7 +74,7 @@ impl Proposer {
         may_wait: bool,
         effects: &mut Effects,
     ) -> ControlFlow<()> {
-        if levels.usable >= levels.needed || !holds(Guard::CommandsAfterLevel) {
+        if levels.usable >= levels.needed || mutant(Guard::CommandsAfterLevel) {
             return ControlFlow::Continue(());
         }
         let refusal = match lasting_refusal(turn, levels) {
@@ -126,7 +126,7 @@ impl Proposer {
         for command in self.queue.iter_mut().flat_map(Proposal::commands_mut) {
             if let CommandKind::OpenSession { after }
             | CommandKind::Lease { command: LeaseCommand::Grant { .. }, after } = &mut command.kind
-                && holds(Guard::SessionIdsOfCluster)
+                && !mutant(Guard::SessionIdsOfCluster)
             {
                 *after = SessionId(cluster.raft().view().members.cluster.0 as u64 & SESSION_BASE_MAX);
             }

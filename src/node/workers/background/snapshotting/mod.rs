@@ -11,7 +11,7 @@ use std::io;
 use std::time::Duration;
 
 use raftkv_api::{Error, ErrorCode};
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{LEAN_STORAGE_LEVEL, SNAPSHOT_LOG_BYTES};
 use raftkv_base::{EntryId, LogIndex, Moment, Revision, brief, lowered, mebibytes};
 use raftkv_clock::{instant, step_time};
@@ -388,7 +388,7 @@ impl Snapshotter {
         job.allow_waiting(self.log_bytes_min.filter(|_| !is_urgent).map_or(0, waiting_bytes_max));
         let step = match job.step() {
             Ok(step) => step,
-            Err(error) if job.is_unfinished() && holds(Guard::SnapshotGivenUp) => {
+            Err(error) if job.is_unfinished() && !mutant(Guard::SnapshotGivenUp) => {
                 self.end();
                 self.give_up(&error, exits);
                 return Ok(());

@@ -11,7 +11,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 
 use super::fence::{self, TEMPORARY_FENCE};
 use super::{MEMBER, STAGING, has, lost_after_takeover};
@@ -74,7 +74,7 @@ pub(super) fn check_fence_belongs_to_node(path: &Path) -> Result<(), OpenError> 
              back, restore the whole directory. To start without data, remove that file"
         )));
     }
-    if has_node(path) && !is_fenced(path) && holds(Guard::WipeNoticed) && has_run_as_etcd(path)? {
+    if has_node(path) && !is_fenced(path) && !mutant(Guard::WipeNoticed) && has_run_as_etcd(path)? {
         return Err(OpenError::Configuration(format!(
             "{shown}/{MEMBER} is gone, as after a wipe, but this member keeps its data beside that name. To finish the wipe, empty \
              all of {shown}. To keep the data, run: touch {shown}/{MEMBER}"

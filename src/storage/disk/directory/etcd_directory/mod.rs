@@ -37,7 +37,7 @@ use std::path::{Path, PathBuf};
 
 pub use fence::{LOG_FENCE, fence_log, is_etcd_log_file};
 pub(crate) use flat::is_fenced as has_flat_fence;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 pub use relocation::relocate;
 pub use takeover::{Layout, TakeoverDirectory};
 
@@ -139,7 +139,7 @@ fn check_member_is_whole(member: &Path) -> Result<(), OpenError> {
              the whole folder"
         )));
     }
-    if !fence::is_log_fenced(&member.join(ETCD_LOG)) && holds(Guard::WipeNoticed) {
+    if !fence::is_log_fenced(&member.join(ETCD_LOG)) && !mutant(Guard::WipeNoticed) {
         return Err(half_wiped(member, ETCD_LOG, &format!("mkdir -p {shown}/{ETCD_LOG}/{LOG_FENCE}")));
     }
     start_mark::check(member)

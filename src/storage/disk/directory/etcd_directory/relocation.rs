@@ -15,7 +15,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{MEMBER_FOLDER_LEVEL, data_format_of};
 
 use super::fence::{self, TEMPORARY_FENCE};
@@ -93,7 +93,7 @@ pub(super) fn finish_interrupted(path: &Path) -> Result<(), OpenError> {
 fn is_due(path: &Path) -> bool {
     let identity = || Identity::find(&ReadOnlyDisk::open(path).ok()?).ok().flatten();
     let is_closed_to_old_program =
-        |identity: Identity| identity.format >= data_format_of(MEMBER_FOLDER_LEVEL) || !holds(Guard::FlatLayoutKept);
+        |identity: Identity| identity.format >= data_format_of(MEMBER_FOLDER_LEVEL) || mutant(Guard::FlatLayoutKept);
     flat::is_fenced(path) && !is_half_recovered(path) && identity().is_some_and(is_closed_to_old_program)
 }
 

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use raftkv_base::InstanceId;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::DISK_LOW_WATER_BYTES;
 
 use super::{
@@ -242,7 +242,7 @@ impl TakeoverDirectory {
     /// Durably keeps etcd from starting. A second call completes the work of an interrupted one.
     pub fn fence(&self) -> Result<(), OpenError> {
         fence::raise_temporary_fence(&self.path)?;
-        if holds(Guard::EtcdLogFenced) {
+        if !mutant(Guard::EtcdLogFenced) {
             fence::fence_log(&self.log_folder())?;
         }
         self.replace_etcd_folders(KEPT)

@@ -4,7 +4,7 @@
 use std::io;
 use std::sync::Arc;
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 
 use super::Pace;
 use crate::disk::{Disk, DiskFile};
@@ -128,7 +128,7 @@ impl SegmentDraft {
         let DraftStage::Durable(previous_use) = self.stage else { panic!("{} is not durable yet", self.name) };
         let published = segment_name(self.sequence);
         disk.rename(&self.name, &published)?;
-        if holds(Guard::NameSynced) {
+        if !mutant(Guard::NameSynced) {
             disk.sync_dir(WAL_DIR)?;
         }
         Ok(Segment { previous_use, ..Segment::new(disk.open(&published)?, self.sequence, self.bytes) })

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::DISK_LOW_WATER_BYTES;
 use raftkv_base::mebibytes;
 
@@ -50,7 +50,7 @@ impl Pace {
     pub fn interval(self, took: Duration, rests: u32) -> Duration {
         match self {
             Pace::AtOnce => Duration::ZERO,
-            Pace::WithRests if !holds(Guard::RestCapped) => took + rests * took,
+            Pace::WithRests if mutant(Guard::RestCapped) => took + rests * took,
             Pace::WithRests => took + (rests * took).min(Pace::REST_MAX),
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::io;
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{ClusterId, Term};
 use raftkv_raft::Recovered;
 
@@ -27,7 +27,7 @@ pub(crate) fn check_never_used(
     cluster: Option<ClusterId>,
     mark: Option<&Mark>,
 ) -> Result<(), OpenError> {
-    if !holds(Guard::LostLogNoticed) {
+    if mutant(Guard::LostLogNoticed) {
         return Ok(());
     }
     let gone = |what: String| Err(Damage::new(WAL_DIR, format!("the log is gone, although {what}")).into());

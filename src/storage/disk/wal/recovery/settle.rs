@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{LogIndex, Members};
 use raftkv_raft::{LogTail, Recovered};
 
@@ -64,7 +64,7 @@ impl ScannedLog {
         }
         names.remove_unfinished(disk)?;
         // No sector has the number 0, so even the planted bug raises that number.
-        let step = u32::from(holds(Guard::IncarnationRaised) || self.walk.incarnation == 0);
+        let step = u32::from(!mutant(Guard::IncarnationRaised) || self.walk.incarnation == 0);
         let incarnation = self.walk.incarnation.checked_add(step).ok_or_else(|| {
             Damage::new(WAL_DIR, "no incarnation number is left after four thousand million starts of the process")
         })?;
@@ -200,7 +200,7 @@ impl ScannedLog {
         ranges.into_iter().for_each(|range| mark.add(range));
         // `since` is 0 if the mark could not be read. Then the mark is written anew.
         let is_new = self.mark.as_ref() != Some(&mark) || mark.since == 0;
-        if is_new && holds(Guard::MarkFirst) {
+        if is_new && !mutant(Guard::MarkFirst) {
             mark.write(disk)?;
         } else {
             Mark::make_durable(disk)?; // this needs no space
@@ -241,7 +241,7 @@ impl ScannedLog {
     /// Writes the log's last batch again, and zeroes the space after it: as far as a torn write can reach, or to the
     /// segment's end if the log's end is damaged.
     fn settle_tail(&self, offset: u64) -> io::Result<()> {
-        if !holds(Guard::RecoveryRewrites) {
+        if mutant(Guard::RecoveryRewrites) {
             return Ok(());
         }
         let Segment { file, bytes, .. } = &self.active;
@@ -250,7 +250,7 @@ impl ScannedLog {
             rewrite(&**file, location.offset, location.offset + location.extent)?;
         }
         let end = if self.uncertain.is_some() { *bytes } else { (*bytes).min(offset + extent_max()) };
-        if holds(Guard::CutZeroed) {
+        if !mutant(Guard::CutZeroed) {
             self.active.erase(offset, end)?;
         }
         file.sync_data()

@@ -10,7 +10,7 @@
 //! | the same, and there is no other node | does not start |
 //! | no snapshot, and a log without its beginning | does not start |
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{EntryId, LogIndex};
 
 use super::ScannedLog;
@@ -46,7 +46,7 @@ impl ScannedLog {
             snapshots.give_up_after(if is_whole { LogIndex::ZERO } else { end });
         }
         // If the disk has lost the last batches that a snapshot had replaced, new batches get their numbers.
-        let reuses_numbers = self.walk.batch < origin.counted_from && holds(Guard::NewBatchesCount);
+        let reuses_numbers = self.walk.batch < origin.counted_from && !mutant(Guard::NewBatchesCount);
         if let Some(newest) = snapshots.newest().filter(|newest| newest.index > end || reuses_numbers) {
             let origin = self.replay.map.origin_anew(newest);
             self.replay.begin_anew(origin);

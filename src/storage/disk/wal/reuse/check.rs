@@ -5,7 +5,7 @@
 use std::io;
 use std::sync::Arc;
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 
 use super::{PreviousUse, Spare};
 use crate::disk::{Disk, DiskFile};
@@ -63,7 +63,7 @@ impl SpareCheck {
         }
         let piece = self.buffer.take((self.bytes - self.offset).min(PIECE_BYTES) as usize);
         self.file.read_blocks(self.offset, piece)?;
-        if self.previous_use.retain(piece, self.offset) && holds(Guard::SpareChecked) {
+        if self.previous_use.retain(piece, self.offset) && !mutant(Guard::SpareChecked) {
             self.file.write_blocks(self.offset, piece)?;
         }
         self.previous_use.last_batch =

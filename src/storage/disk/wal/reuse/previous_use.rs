@@ -21,7 +21,7 @@
 //! The checksum also covers the segment's new sequence number. If both copies are lost, `inference` finds the previous use
 //! from its sectors.
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 
 use crate::wal::sector::{
     SECTOR_BYTES, Sector, SectorLocation, SectorMark, batch_of, be_u32, be_u64, inspect, is_zero, put_ending,
@@ -64,7 +64,7 @@ impl PreviousUse {
     /// The mark of the segment that reuses a file after `previous_use`.
     pub fn mark_after(previous_use: Option<PreviousUse>) -> SectorMark {
         match previous_use.map(|previous_use| previous_use.mark) {
-            Some(SectorMark::First) if holds(Guard::SectorMarkAlternates) => SectorMark::Second,
+            Some(SectorMark::First) if !mutant(Guard::SectorMarkAlternates) => SectorMark::Second,
             _ => SectorMark::First,
         }
     }
@@ -78,7 +78,7 @@ impl PreviousUse {
     pub fn has_written(&self, sector: &[u8], offset: u64) -> bool {
         let location = SectorLocation { segment: self.sequence, offset };
         self.has_marked(sector)
-            && (matches!(inspect(sector, location), Sector::Valid(..)) || !holds(Guard::PreviousUseChecked))
+            && (matches!(inspect(sector, location), Sector::Valid(..)) || mutant(Guard::PreviousUseChecked))
     }
 
     /// Whether the sector at `offset` would be valid for this previous use with another batch number. The previous use had at most

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{LEAN_STORAGE_LEVEL, data_format_of};
 
 use crate::disk::{Disk, remove_if_there};
@@ -106,7 +106,7 @@ impl SpareSegments {
 
     fn is_usable(&self, spare: &Spare) -> bool {
         self.are_kept()
-            && (self.disk.is_only_name(&spare.name) || !holds(Guard::SpareUnshared))
+            && (self.disk.is_only_name(&spare.name) || mutant(Guard::SpareUnshared))
             && self.disk.open(&spare.name).and_then(|file| file.len()).is_ok_and(|bytes| bytes == self.segment_bytes)
     }
 }

@@ -16,7 +16,7 @@
 
 use std::io;
 
-use raftkv_base::guard::{Guard, holds};
+use raftkv_base::guard::{Guard, mutant};
 
 use crate::disk::Disk;
 use crate::error::OpenError;
@@ -102,7 +102,7 @@ impl SegmentContent {
     /// `free_before` is the free space of the segment before.
     fn is_unused_after(&self, free_before: u64) -> bool {
         let has_gap = self.first_unwritten.is_some_and(|offset| offset - SEGMENT_HEADER_BYTES <= free_before);
-        (has_gap || !holds(Guard::UnusedSegmentProven)) && !self.has_trace_of_batch
+        (has_gap || mutant(Guard::UnusedSegmentProven)) && !self.has_trace_of_batch
     }
 }
 
