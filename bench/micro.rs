@@ -189,7 +189,7 @@ fn elected_leader() -> Leader {
     let ids = [node(1), node(2), node(3)];
     let member = |id: NodeId| Member { id, instance: None, address: format!("node{id}").into() };
     let voters = ids.map(member).to_vec();
-    let bootstrap = Members::of(ClusterId(1), voters);
+    let bootstrap = Members::new(ClusterId(1), voters);
     let mut now = Moment(1_000_000_000);
     let config = |id: NodeId| Config {
         id,

@@ -122,18 +122,18 @@ impl Client {
     /// }
     /// ```
     pub fn lock(&mut self, name: impl IntoBytes, ttl: Duration) -> Result<Lock, Error> {
-        LockQueue::of_lock(&name.into_bytes())?.acquire(self, &Bytes::new(), ttl)
+        LockQueue::for_lock(&name.into_bytes())?.acquire(self, &Bytes::new(), ttl)
     }
 
     /// Like [`Client::lock`], but returns `None` if another program still holds the lock after `wait`.
     pub fn try_lock(&mut self, name: impl IntoBytes, ttl: Duration, wait: Duration) -> Result<Option<Lock>, Error> {
-        LockQueue::of_lock(&name.into_bytes())?.acquire_within(self, &Bytes::new(), ttl, wait, &mut |_| {})
+        LockQueue::for_lock(&name.into_bytes())?.acquire_within(self, &Bytes::new(), ttl, wait, &mut |_| {})
     }
 }
 
 impl LockQueue {
     #[doc(hidden)]
-    pub fn of_lock(name: &[u8]) -> Result<LockQueue, Error> {
+    pub fn for_lock(name: &[u8]) -> Result<LockQueue, Error> {
         LockQueue::new("lock", name)
     }
 

@@ -104,7 +104,7 @@ enum Manner {
 }
 
 impl Manner {
-    fn of(client: u64) -> Manner {
+    fn for_client(client: u64) -> Manner {
         [Manner::Steady, Manner::Reading, Manner::Steady, Manner::Hurried][client as usize % 4]
     }
 }
@@ -113,7 +113,7 @@ impl Manner {
 /// listing.
 fn next(random: &mut Random, client: u64, number: u64, value_bytes: usize) -> Operation {
     let key = |random: &mut Random| Bytes::from(format!("k{}", random.below(KEYS)));
-    let first = if Manner::of(client) == Manner::Reading { 8 } else { 0 };
+    let first = if Manner::for_client(client) == Manner::Reading { 8 } else { 0 };
     match first + random.below(16 - first) {
         0..7 => {
             let value = format!("{client}-{number}-");
@@ -236,7 +236,7 @@ fn run(load: Load, cluster: &mut Processes, disturb: impl FnOnce(&mut Processes,
         let progress = &progress;
         let clients: Vec<_> = (0..load.clients)
             .map(|number| {
-                let hurry = if Manner::of(number) == Manner::Hurried { 20 } else { 1 };
+                let hurry = if Manner::for_client(number) == Manner::Hurried { 20 } else { 1 };
                 let timeout = load.timeout / hurry;
                 let settings = ClientSettings { timeout, seed: number, ..ClientSettings::default() };
                 let mut client = Client::new(cluster.addresses(), settings);

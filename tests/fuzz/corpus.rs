@@ -91,7 +91,7 @@ pub fn members(random: &mut Random) -> Vec<u8> {
         true => vec![Moved { id: testing::node(2), from: "a:1".into(), after: LogIndex(random.next()) }],
         false => Vec::new(),
     };
-    Members { outgoing, learners, joining, moved, ..Members::of(cluster, voters) }.encode().to_vec()
+    Members { outgoing, learners, joining, moved, ..Members::new(cluster, voters) }.encode().to_vec()
 }
 
 pub fn line(random: &mut Random) -> Vec<u8> {

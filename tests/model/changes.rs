@@ -22,7 +22,7 @@ pub(crate) fn may_end_change(state: &State) -> bool {
 }
 
 pub(crate) fn end_change(state: &mut State) {
-    state.append(Kind::Members, Members::of(state.leader_log().members().voters));
+    state.append(Kind::Members, Members::new(state.leader_log().members().voters));
 }
 
 pub(crate) fn begin_change(state: &mut State, change: Change) {
@@ -74,7 +74,7 @@ impl Scenario {
 
     pub(crate) fn begin_rejoin(&self, state: &mut State, directory: Directory) {
         let before = state.leader_log().members().voters;
-        let voters = (before - directory.namesakes()) | Set::of(directory);
+        let voters = (before - directory.namesakes()) | Set::from_directory(directory);
         let outgoing = if self.mutant(Guard::RejoinIsJoint) { Set::EMPTY } else { before };
         state.append(Kind::Rejoin, Members { voters, outgoing });
     }

@@ -32,7 +32,7 @@ impl Scenario {
     /// A directory that the latest members leave out may campaign, because it does not know that they are committed.
     pub(crate) fn may_campaign(&self, state: &State, candidate: Directory) -> bool {
         let log = state.log(candidate);
-        let own = self.counted(Set::of(candidate), Guard::OtherInstanceUncounted);
+        let own = self.counted(Set::from_directory(candidate), Guard::OtherInstanceUncounted);
         let awaits_change = log.members().rejoining().contains(candidate) && !self.mutant(Guard::RejoinerAwaitsChange);
         state.node(candidate).missing.is_none()
             && !self.is_foreign(log.members(), candidate)
@@ -53,12 +53,13 @@ impl Scenario {
 
     /// All votes that `candidate` can get. A node ignores messages from its own id.
     pub(crate) fn ballot(&self, state: &State, candidate: Directory) -> Set {
-        let mut asking = Set::of(candidate);
+        let mut asking = Set::from_directory(candidate);
         if self.mutant(Guard::VoteNamesCandidate) {
             asking = (state.running & candidate.namesakes()).filter(|namesake| self.may_campaign(state, namesake));
         }
         let voters = state.running - candidate.namesakes();
-        Set::of(candidate) | voters.filter(|voter| asking.iter().any(|asker| self.grants(state, voter, asker)))
+        Set::from_directory(candidate)
+            | voters.filter(|voter| asking.iter().any(|asker| self.grants(state, voter, asker)))
     }
 
     pub(crate) fn wins(&self, state: &State, candidate: Directory, ballot: Set) -> bool {
@@ -91,8 +92,8 @@ impl Scenario {
         if first.namesakes().contains(second) && self.mutant(Guard::VoteForOneDirectory) {
             return true; // the stored vote names only an id, so each voter grants both requests
         }
-        let for_first = self.ballot(state, first) - Set::of(second);
-        let for_second = self.ballot(state, second) - Set::of(first);
+        let for_first = self.ballot(state, first) - Set::from_directory(second);
+        let for_second = self.ballot(state, second) - Set::from_directory(first);
         let undecided = for_first & for_second;
         undecided.subsets().any(|to_first| {
             let to_second = undecided - to_first;

@@ -94,7 +94,7 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    pub fn of(entries: &[Entry]) -> Log {
+    pub fn from_entries(entries: &[Entry]) -> Log {
         let mut log = Log::default();
         entries.iter().for_each(|entry| log.push(*entry));
         log

@@ -39,7 +39,7 @@ impl Directory {
 
     /// All directories with the id of this one.
     pub(crate) fn namesakes(self) -> Set {
-        Set::of(self).namesakes()
+        Set::from_directory(self).namesakes()
     }
 }
 
@@ -56,7 +56,7 @@ pub(crate) struct Set(u16);
 impl Set {
     pub const EMPTY: Set = Set(0);
 
-    pub fn of(directory: Directory) -> Set {
+    pub fn from_directory(directory: Directory) -> Set {
         Set(1 << directory.0)
     }
 
@@ -74,7 +74,7 @@ impl Set {
     }
 
     pub fn contains(self, directory: Directory) -> bool {
-        self.intersects(Set::of(directory))
+        self.intersects(Set::from_directory(directory))
     }
 
     pub fn intersects(self, other: Set) -> bool {
@@ -96,7 +96,7 @@ impl Set {
         let mut rest = self;
         std::iter::from_fn(move || {
             let lowest = (!rest.is_empty()).then(|| Directory(rest.0.trailing_zeros() as u8))?;
-            rest = rest - Set::of(lowest);
+            rest = rest - Set::from_directory(lowest);
             Some(lowest)
         })
     }
@@ -116,7 +116,7 @@ impl Set {
 
 impl FromIterator<Directory> for Set {
     fn from_iter<I: IntoIterator<Item = Directory>>(directories: I) -> Set {
-        directories.into_iter().map(Set::of).fold(Set::EMPTY, Set::bitor)
+        directories.into_iter().map(Set::from_directory).fold(Set::EMPTY, Set::bitor)
     }
 }
 
@@ -155,7 +155,7 @@ pub(crate) struct Members {
 }
 
 impl Members {
-    pub fn of(voters: Set) -> Members {
+    pub fn new(voters: Set) -> Members {
         Members { voters, outgoing: Set::EMPTY }
     }
 

@@ -74,7 +74,8 @@ pub const REJOINS_KEEP_THE_VOTERS: Property =
 pub const REPLACED_DIRECTORIES_NEVER_COUNT: Property =
     always("no leader is a replaced directory, or counts one", |scenario, state| {
         let replaced = replaced(state);
-        let is_clean = |leader, log: &[Entry]| !replaced.intersects(Set::of(leader) | log.members().voting());
+        let is_clean =
+            |leader, log: &[Entry]| !replaced.intersects(Set::from_directory(leader) | log.members().voting());
         match state.leader {
             Some(leader) => is_clean(leader, state.leader_log()),
             None => scenario.winners(state).iter().all(|winner| is_clean(winner, state.log(winner))),

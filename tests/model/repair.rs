@@ -73,7 +73,7 @@ impl Scenario {
         let may_hold = self.directories() - self.counted(deniers, Guard::DenialByDirectory);
         let may_commit = |members: Members| {
             let needed =
-                if self.mutant(Guard::NewVotersMayHaveCommitted) { members } else { Members::of(members.voters) };
+                if self.mutant(Guard::NewVotersMayHaveCommitted) { members } else { Members::new(members.voters) };
             self.is_quorum(needed, may_hold)
         };
         let mut later = rest[1..].iter().filter(|entry| entry.names_members());

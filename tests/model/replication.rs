@@ -10,7 +10,7 @@ use crate::state::State;
 pub(crate) fn receivers(state: &State, leader: Directory) -> Set {
     let peers = state.leader_log().members().voting().namesakes() - leader.namesakes();
     let last = state.leader_log().id_at(state.leader_log().last_index());
-    (state.running & (peers | Set::of(leader))).filter(|directory| state.node(directory).last != last)
+    (state.running & (peers | Set::from_directory(leader))).filter(|directory| state.node(directory).last != last)
 }
 
 /// `directory` stores the first entry of the leader that it lacks, and drops the entries that conflict with it.

@@ -62,14 +62,14 @@ impl Change {
     /// The first directory of the id that leaves.
     pub(crate) fn leaving(self) -> Set {
         match self {
-            Change::Remove(old) | Change::Replace { old, .. } => Set::of(Directory::new(old, 0)),
+            Change::Remove(old) | Change::Replace { old, .. } => Set::from_directory(Directory::new(old, 0)),
             Change::Add(_) => Set::EMPTY,
         }
     }
 
     pub(crate) fn joining(self) -> Set {
         match self {
-            Change::Add(new) | Change::Replace { new, .. } => Set::of(Directory::new(new, 0)),
+            Change::Add(new) | Change::Replace { new, .. } => Set::from_directory(Directory::new(new, 0)),
             Change::Remove(_) => Set::EMPTY,
         }
     }

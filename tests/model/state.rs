@@ -68,7 +68,7 @@ impl State {
             damages: 0,
             lost_at: None,
         };
-        state.append(Kind::Members, Members::of(voters));
+        state.append(Kind::Members, Members::new(voters));
         for voter in voters.iter() {
             *state.node_mut(voter) = Node { last: first, acknowledged: 1, ..Node::default() };
         }
@@ -115,7 +115,7 @@ impl State {
     pub(crate) fn begin_term(&mut self, leader: Directory) {
         self.term += 1;
         self.leader = Some(leader);
-        self.written[usize::from(self.term)] = Log::of(self.log(leader));
+        self.written[usize::from(self.term)] = Log::from_entries(self.log(leader));
         self.append(Kind::Noop, self.leader_log().members());
     }
 

@@ -67,19 +67,19 @@ const PAIRS_SHOWN: usize = 8;
 pub struct Features(u32);
 
 impl Features {
-    pub fn of(some: impl IntoIterator<Item = Feature>) -> Features {
+    pub fn new(some: impl IntoIterator<Item = Feature>) -> Features {
         Features(some.into_iter().fold(0, |bits, feature| bits | 1 << feature as u32))
     }
 
     pub fn draw(random: &mut Random) -> Features {
         let percent = random.pick(&DENSITIES_PERCENT);
-        Features::of(Feature::ALL.iter().copied().filter(|_| random.below(100) < percent))
+        Features::new(Feature::ALL.iter().copied().filter(|_| random.below(100) < percent))
     }
 
     /// The features that have acted in a run.
     pub fn acted(tally: &Tally) -> Features {
         let has_acted = |feature: &Feature| feature.signs().iter().any(|sign| tally.times(*sign) > 0);
-        Features::of(Feature::ALL.iter().copied().filter(has_acted))
+        Features::new(Feature::ALL.iter().copied().filter(has_acted))
     }
 
     pub fn has(self, feature: Feature) -> bool {
@@ -95,7 +95,7 @@ impl Features {
     }
 
     pub fn only(self, keeps: impl Fn(Feature) -> bool) -> Features {
-        Features::of(self.iter().filter(|feature| keeps(*feature)))
+        Features::new(self.iter().filter(|feature| keeps(*feature)))
     }
 
     /// Adds the features without which the drawn ones can't act.
@@ -107,7 +107,7 @@ impl Features {
             Routines | KeptLeases | Locks | Watches | ExpiringSessions | EtcdClients => &[Transactions],
             _ => &[],
         };
-        Features::of(self.iter().chain(self.iter().flat_map(prerequisites).copied()))
+        Features::new(self.iter().chain(self.iter().flat_map(prerequisites).copied()))
     }
 }
 

@@ -166,7 +166,8 @@ fn run_seed(seed: u64, load: Load, mode: Mode, total: &Mutex<Total>) {
 
 /// The limits among `names` whose usual values change the run of `world`. A search by halves finds them.
 fn reached_limits(seed: u64, world: &World, names: &[&'static str]) -> Vec<&'static str> {
-    let usual_hash = || run_with_less(seed, world.plan.load, Readers::None, &Cuts::of_limits(names)).world.trace.hash();
+    let usual_hash =
+        || run_with_less(seed, world.plan.load, Readers::None, &Cuts::from_limits(names)).world.trace.hash();
     if names.is_empty() || usual_hash() == world.trace.hash() {
         return Vec::new();
     }

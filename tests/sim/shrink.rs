@@ -85,12 +85,12 @@ impl Cuts {
         Ok(Cuts { without, clients })
     }
 
-    pub fn of_limits(names: &[&'static str]) -> Cuts {
+    pub fn from_limits(names: &[&'static str]) -> Cuts {
         Cuts { without: names.iter().copied().map(Part::Limit).collect(), clients: None }
     }
 
     pub fn features(&self) -> Features {
-        Features::of(Feature::ALL.iter().copied().filter(|feature| self.without.contains(&Part::Feature(*feature))))
+        Features::new(Feature::ALL.iter().copied().filter(|feature| self.without.contains(&Part::Feature(*feature))))
     }
 
     pub fn apply(&self, plan: &mut Plan) {

@@ -36,7 +36,7 @@ fn run(mut fault: Option<Fault>) -> (Vec<&'static str>, Vec<u8>, usize) {
             Ok(Outcome::Put { revision: Revision(1) })
         };
         let Request::Run(run) = request else {
-            apply(raftkv_api::Command::of_write(request.clone())).unwrap();
+            apply(raftkv_api::Command::from_write(request.clone())).unwrap();
             return put_done();
         };
         assert!(run.is_numbered() && run.admission == raftkv_api::RunAdmission::AllOrNone);

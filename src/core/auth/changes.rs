@@ -221,7 +221,7 @@ impl Access {
 
     fn store_role(&mut self, name: &str, rules: Vec<Rule>) -> ChangeResult {
         self.items.try_set(ItemKey::Role(name.to_string()), items::of_role(name, &rules))?;
-        self.roles.insert(name.to_string(), StoredRole { keys: Arc::new(RoleKeys::of(&rules)), rules });
+        self.roles.insert(name.to_string(), StoredRole { keys: Arc::new(RoleKeys::from_rules(&rules)), rules });
         for holder in self.holders_of(name) {
             let user = self.unlink(&holder).expect("a holder is a user");
             self.link(holder, user);

@@ -212,7 +212,7 @@ impl Access {
     fn restore_role(&mut self, name: String, rules: Vec<Rule>) -> Option<ItemKey> {
         let is_sorted = rules.is_sorted_by(|one, other| one.range < other.range);
         (is_sorted && rules.iter().all(|rule| rule.range.contains(&rule.range.start))).then_some(())?;
-        self.roles.insert(name.clone(), StoredRole { keys: Arc::new(RoleKeys::of(&rules)), rules });
+        self.roles.insert(name.clone(), StoredRole { keys: Arc::new(RoleKeys::from_rules(&rules)), rules });
         Some(ItemKey::Role(name))
     }
 

@@ -14,7 +14,7 @@ pub struct KeyHead(u128);
 
 impl KeyHead {
     #[inline(always)]
-    pub fn of(key: &[u8]) -> KeyHead {
+    pub fn from_key(key: &[u8]) -> KeyHead {
         if let Some(head) = key.first_chunk() {
             return KeyHead(u128::from_be_bytes(*head));
         }
@@ -54,10 +54,10 @@ pub struct KeyIndex {
 
 impl KeyIndex {
     /// `ranges` are sorted, and don't overlap.
-    pub fn of(ranges: &[KeyRange]) -> KeyIndex {
+    pub fn from_ranges(ranges: &[KeyRange]) -> KeyIndex {
         let (Some(first), Some(last)) = (ranges.first(), ranges.last()) else { return KeyIndex::default() };
         let (least, greatest) =
-            (KeyHead::of(&first.start), last.end.as_deref().map_or(KeyHead(u128::MAX), KeyHead::of));
+            (KeyHead::from_key(&first.start), last.end.as_deref().map_or(KeyHead(u128::MAX), KeyHead::from_key));
         let shared_bits = (least.high() ^ greatest.high()).leading_zeros().min(63);
         let (shared_mask, slots) = (!(u64::MAX >> shared_bits), vec![0; ranges.len() + 1]);
         let shared = least.high() & shared_mask;
@@ -72,8 +72,8 @@ impl KeyIndex {
         }
         self.fill(2 * slot, ranges);
         let range = ranges.next().expect("each slot has a range");
-        self.starts[slot] = KeyHead::of(&range.start).mark(self.shared_bits);
-        self.ends[slot] = range.end.as_deref().map_or(u64::MAX, |end| KeyHead::of(end).mark(self.shared_bits));
+        self.starts[slot] = KeyHead::from_key(&range.start).mark(self.shared_bits);
+        self.ends[slot] = range.end.as_deref().map_or(u64::MAX, |end| KeyHead::from_key(end).mark(self.shared_bits));
         self.fill(2 * slot + 1, ranges);
     }
 
@@ -100,7 +100,7 @@ mod tests {
         for length in 0..20 {
             let key: Vec<u8> = (1..=length).collect();
             let padded: [u8; HEAD_BYTES] = std::array::from_fn(|at| key.get(at).copied().unwrap_or(0));
-            assert_eq!(KeyHead::of(&key), KeyHead(u128::from_be_bytes(padded)));
+            assert_eq!(KeyHead::from_key(&key), KeyHead(u128::from_be_bytes(padded)));
         }
     }
 
@@ -121,11 +121,11 @@ mod tests {
                 end: pair.get(1).cloned().map(Into::into),
             };
             let ranges: Vec<KeyRange> = bounds.chunks(2).map(range).collect();
-            let index = KeyIndex::of(&ranges);
+            let index = KeyIndex::from_ranges(&ranges);
             for fewer_bytes in (0..40).map(|turn| usize::from(turn % 4 == 0) * turn / 4) {
                 let key = key(&mut random, shared_bytes.saturating_sub(fewer_bytes));
                 let (is_found, is_within) =
-                    (index.surely_contains(KeyHead::of(&key)), ranges.iter().any(|it| it.contains(&key)));
+                    (index.surely_contains(KeyHead::from_key(&key)), ranges.iter().any(|it| it.contains(&key)));
                 assert!(is_within || !is_found, "{key:?} in {ranges:?}");
                 (found, within) = (found + u32::from(is_found), within + u32::from(is_within));
             }

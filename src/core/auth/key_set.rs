@@ -13,7 +13,7 @@ pub struct KeySet {
 
 impl KeySet {
     /// No range may be empty.
-    pub fn of(mut ranges: Vec<KeyRange>) -> KeySet {
+    pub fn from_ranges(mut ranges: Vec<KeyRange>) -> KeySet {
         ranges.sort_unstable();
         let mut spans: Vec<KeyRange> = Vec::new();
         for range in ranges {
@@ -22,7 +22,7 @@ impl KeySet {
                 None => spans.push(range),
             }
         }
-        KeySet { index: KeyIndex::of(&spans), spans }
+        KeySet { index: KeyIndex::from_ranges(&spans), spans }
     }
 
     /// The span that contains `key`.

@@ -46,7 +46,7 @@ pub struct QuotaDelta {
 impl QuotaDelta {
     /// The key has a value of `old` bytes, and gets one of `new` bytes. `None` stands for an absent key.
     #[inline]
-    pub fn of(key: &[u8], old: Option<usize>, new: Option<usize>) -> QuotaDelta {
+    pub fn new(key: &[u8], old: Option<usize>, new: Option<usize>) -> QuotaDelta {
         let bytes = |value: Option<usize>| value.map_or(0, |bytes| key.len() + bytes) as i64;
         QuotaDelta { bytes: bytes(new) - bytes(old), keys: i64::from(new.is_some()) - i64::from(old.is_some()) }
     }

@@ -35,8 +35,9 @@ pub(crate) struct RoleKeys {
     write: KeySet,
 }
 
-static ALL_KEYS: LazyLock<Arc<RoleKeys>> =
-    LazyLock::new(|| Arc::new(RoleKeys::of(&[Rule { permission: Permission::ReadWrite, range: KeyRange::default() }])));
+static ALL_KEYS: LazyLock<Arc<RoleKeys>> = LazyLock::new(|| {
+    Arc::new(RoleKeys::from_rules(&[Rule { permission: Permission::ReadWrite, range: KeyRange::default() }]))
+});
 
 /// One half of a [`Permission`].
 #[derive(Clone, Copy)]
@@ -46,9 +47,11 @@ pub(crate) enum KeyUse {
 }
 
 impl RoleKeys {
-    pub fn of(rules: &[Rule]) -> RoleKeys {
+    pub fn from_rules(rules: &[Rule]) -> RoleKeys {
         let set = |has: fn(Permission) -> bool| {
-            KeySet::of(rules.iter().filter(|rule| has(rule.permission)).map(|rule| rule.range.clone()).collect())
+            KeySet::from_ranges(
+                rules.iter().filter(|rule| has(rule.permission)).map(|rule| rule.range.clone()).collect(),
+            )
         };
         RoleKeys { read: set(Permission::reads), write: set(Permission::writes) }
     }
@@ -118,7 +121,7 @@ impl Rights {
     /// Whether a role has `key`. It may lie outside the home.
     #[inline(always)]
     pub(crate) fn has_key(&self, key_use: KeyUse, key: &[u8]) -> bool {
-        let head = KeyHead::of(key);
+        let head = KeyHead::from_key(key);
         for keys in &self.keys {
             if keys.set(key_use).index.surely_contains(head) {
                 return true;

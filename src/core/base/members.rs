@@ -83,7 +83,7 @@ pub struct Joining {
 
 impl Members {
     /// A cluster that has only voters.
-    pub fn of(cluster: ClusterId, voters: Vec<Member>) -> Members {
+    pub fn new(cluster: ClusterId, voters: Vec<Member>) -> Members {
         let (outgoing, learners, joining, moved, retired, profiles) = Default::default();
         Members { cluster, voters, outgoing, learners, joining, moved, retired, profiles }
     }

@@ -80,7 +80,7 @@ impl OptionNames {
         OptionNames(name_of)
     }
 
-    pub fn of(self, option: NodeOption) -> String {
+    pub fn name(self, option: NodeOption) -> String {
         (self.0)(option)
     }
 }
@@ -117,7 +117,7 @@ impl Advice {
 
 impl Worded for Advice {
     fn worded(&self, names: OptionNames) -> String {
-        let name = self.option.map(|option| names.of(option)).unwrap_or_default();
+        let name = self.option.map(|option| names.name(option)).unwrap_or_default();
         format!("{}{name}{}", self.before, self.after)
     }
 }

@@ -134,7 +134,7 @@ impl Answers<'_> {
     /// The problem that the leader names in its list of members.
     fn listed_problem(&self, id: NodeId) -> Option<ProblemReport> {
         let member = self.members?.members.iter().find(|member| member.id == id && !member.problem.is_empty())?;
-        let kind = ProblemKind::of_code(&member.problem_code).unwrap_or(ProblemKind::Unclassified);
+        let kind = ProblemKind::from_code(&member.problem_code).unwrap_or(ProblemKind::Unclassified);
         Some(kind.report(member.problem.clone()))
     }
 }
@@ -150,7 +150,7 @@ fn further_sign(status: &Status, problems: &[ProblemReport], goal: LogIndex) -> 
 }
 
 fn is_of_kind(problem: &ProblemReport, kind: ProblemKind) -> bool {
-    ProblemKind::of_code(&problem.code) == Some(kind)
+    ProblemKind::from_code(&problem.code) == Some(kind)
 }
 
 /// After a recovery, an old node may run beside the new cluster, and take a part of its clients.
@@ -170,7 +170,7 @@ pub fn broken_links(status: &Status, has_answered: impl Fn(NodeId) -> bool) -> V
 }
 
 fn is_awaited(problem: &ProblemReport) -> bool {
-    ProblemKind::of_code(&problem.code).is_some_and(|kind| kind.has(Consequence::AwaitedByCheck))
+    ProblemKind::from_code(&problem.code).is_some_and(|kind| kind.has(Consequence::AwaitedByCheck))
 }
 
 fn unreachable(node: Option<&AskedNode<'_>>) -> Problem {

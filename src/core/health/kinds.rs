@@ -275,7 +275,7 @@ impl ProblemKind {
     }
 
     /// `None`: a newer version has added the code.
-    pub fn of_code(code: &str) -> Option<ProblemKind> {
+    pub fn from_code(code: &str) -> Option<ProblemKind> {
         ProblemKind::ALL.iter().copied().find(|kind| kind.row().code == code)
     }
 
@@ -291,7 +291,7 @@ mod tests {
     #[test]
     fn each_kind_has_its_own_code_and_a_notice_has_no_consequence() {
         for kind in ProblemKind::ALL {
-            assert_eq!(ProblemKind::of_code(kind.row().code), Some(*kind));
+            assert_eq!(ProblemKind::from_code(kind.row().code), Some(*kind));
             assert!(kind.row().severity > Notice || kind.row().consequences.is_empty(), "{kind:?}");
         }
     }

@@ -269,7 +269,7 @@ pub enum QuotaUse {
 
 impl Problem {
     /// The problem of a node whose file system has `free_bytes`.
-    pub fn of_disk_free(free_bytes: u64) -> Option<Problem> {
+    pub fn from_disk_free(free_bytes: u64) -> Option<Problem> {
         (free_bytes < DISK_LOW_WATER_BYTES).then_some(Problem::LittleDiskFree)
     }
 

@@ -26,7 +26,7 @@ pub fn status_sentences(problems: &[Problem]) -> impl Iterator<Item = String> {
 
 /// The storage report has a newer figure than the node's own problems. An older node has no such problem at all.
 pub(crate) fn disk_free_report(stored: Option<&StoredData>) -> Option<ProblemReport> {
-    Problem::of_disk_free(stored?.disk_free?).map(|problem| problem.report())
+    Problem::from_disk_free(stored?.disk_free?).map(|problem| problem.report())
 }
 
 /// The problems and notices of a node. An older node sends no codes, and a node whose disk hangs sends no `stored`. The

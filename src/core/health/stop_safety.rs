@@ -118,7 +118,7 @@ fn reported_link(statuses: &[Status], from: NodeId, to: NodeId) -> LinkReport {
 /// Adds a stall or a full disk from a member's own answers to the leader's list. A leader can't see that a follower applies nothing,
 /// and an older leader lists no stall at all. It learns of a full disk only when the follower's log has used up its prepared space.
 pub fn add_own_problem(list: &mut MemberList, status: &Status, stored: Option<&StoredData>) {
-    let is_stall = |code: &str| ProblemKind::of_code(code).is_some_and(|kind| kind.has(Consequence::NoProgress));
+    let is_stall = |code: &str| ProblemKind::from_code(code).is_some_and(|kind| kind.has(Consequence::NoProgress));
     let stall = reports_of(status, None).into_iter().find(|report| is_stall(&report.code));
     if let Some(problem) = stall.or_else(|| disk_free_report(stored))
         && let Some(member) = list.members.iter_mut().find(|member| member.id == status.id)
@@ -141,7 +141,7 @@ fn may_add_a_vote(member: &MemberStatus) -> bool {
 /// stop at once, and the quorum would be lost too.
 fn is_shutting_down(list: &MemberList) -> bool {
     let is_down = |member: &MemberStatus| {
-        ProblemKind::of_code(&member.problem_code)
+        ProblemKind::from_code(&member.problem_code)
             .is_some_and(|kind| matches!(kind, ProblemKind::MemberDown | ProblemKind::MemberSilent))
     };
     list.members

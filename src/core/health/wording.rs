@@ -157,7 +157,7 @@ impl Worded for Problem {
             Problem::AuthenticationPending { leads, below_level } => pending_authentication(*leads, below_level.as_deref()),
             Problem::RescuePassword => format!(
                 "it accepts a rescue password for root: set root's password, and restart it without {}",
-                names.of(NodeOption::RescuePasswordFile)
+                names.name(NodeOption::RescuePasswordFile)
             ),
             Problem::PeersUnverified { variable } => format!(
                 "each process that reaches its peer URL can pose as a member, and so as any user: use peer URLs with https:// and \
@@ -386,7 +386,7 @@ impl QuotaUse {
 }
 
 fn directory_advice(id: NodeId, advice: &DirectoryAdvice, names: OptionNames) -> String {
-    let auto_rejoin = names.of(NodeOption::AutoRejoin);
+    let auto_rejoin = names.name(NodeOption::AutoRejoin);
     match advice {
         DirectoryAdvice::UsedBefore => format!(
             "this directory never counts again. Stop the node, and start it with the directory that the cluster knows, which may \
@@ -408,7 +408,7 @@ fn directory_advice(id: NodeId, advice: &DirectoryAdvice, names: OptionNames) ->
         DirectoryAdvice::BelowLevel(why) => format!(
             "it can't rejoin yet, because {why}. Without an upgrade, stop the node, run raftkv member replace {id} \
              NEW_ID=HOST:PORT --no-wait, and start the node under the new id, with an empty directory and {}",
-            names.of(NodeOption::Join)
+            names.name(NodeOption::Join)
         ),
         DirectoryAdvice::Rejoins { after_silence } => format!(
             "it rejoins by itself once it has caught up, and the old directory has been silent for \
@@ -439,7 +439,7 @@ fn pending_authentication(leads: bool, below_level: Option<&str>) -> String {
 }
 
 fn refusals(limit: CapacityLimit, total: u64, names: OptionNames) -> String {
-    let raise = |option| format!("raise {} and the limit on open files", names.of(option));
+    let raise = |option| format!("raise {} and the limit on open files", names.name(option));
     let more_connections = raise(NodeOption::ConnectionsMax);
     let more_of_http = raise(NodeOption::HttpConnectionsMax);
     let (subject, way_out) = match limit {

@@ -53,13 +53,13 @@ pub struct MemoryShares {
 
 impl Default for MemoryShares {
     fn default() -> MemoryShares {
-        MemoryShares::of(None)
+        MemoryShares::from_memory(None)
     }
 }
 
 impl MemoryShares {
     /// The shares of a node without spare memory. `None`: the memory has no limit.
-    pub fn of(memory_bytes: Option<u64>) -> MemoryShares {
+    pub fn from_memory(memory_bytes: Option<u64>) -> MemoryShares {
         let memory_bytes = memory_bytes.and_then(|bytes| bytes.try_into().ok()).unwrap_or(usize::MAX);
         MemoryShares { memory_bytes, free_bytes: isize::MIN }
     }
@@ -196,7 +196,7 @@ impl PublishedMemory {
 
     pub fn on_resident(&self, resident_bytes: u64) {
         let used_bytes = resident_bytes + (self.socket_bytes.get() + self.reserved_bytes.get()) as u64;
-        let usable = MemoryShares::of(Some(self.usable_bytes.load(Relaxed) as u64));
+        let usable = MemoryShares::from_memory(Some(self.usable_bytes.load(Relaxed) as u64));
         let shares = usable.beside(used_bytes.saturating_add_signed(self.store_change_bytes.load(Relaxed)));
         self.free_bytes.store(shares.free_bytes, Relaxed);
     }

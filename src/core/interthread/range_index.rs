@@ -39,7 +39,7 @@ enum Filed<Id> {
 }
 
 impl<Id: Copy + Ord> Filed<Id> {
-    fn of(stem: &[u8], range: &KeyRange, id: Id) -> Filed<Id> {
+    fn new(stem: &[u8], range: &KeyRange, id: Id) -> Filed<Id> {
         if range.only_key().is_some_and(|key| key[..] == *stem) {
             Filed::Key(id)
         } else if range.start[..] == *stem && range.is_prefix() {
@@ -73,7 +73,7 @@ impl<Id: Copy + Ord> Filed<Id> {
             return;
         }
         let few: Box<[_]> = pairs().map(|(range, id, times)| (range.clone(), id, times)).collect();
-        *self = if let [(range, id, 1)] = &few[..] { Filed::of(stem, range, *id) } else { Filed::Few(few) };
+        *self = if let [(range, id, 1)] = &few[..] { Filed::new(stem, range, *id) } else { Filed::Few(few) };
     }
 
     /// The number of comparisons for one key.
@@ -138,7 +138,7 @@ impl<Id: Copy + Ord> RangeIndex<Id> {
         let stem = stem(range);
         let filed = match self.stems.entry(stem.clone()) {
             Entry::Vacant(vacant) if times == 1 => {
-                vacant.insert(Filed::of(&stem, range, id));
+                vacant.insert(Filed::new(&stem, range, id));
                 return;
             }
             entry => entry.or_insert_with(|| Filed::Many(Box::default())),

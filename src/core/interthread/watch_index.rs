@@ -375,7 +375,7 @@ mod tests {
     fn signaled_by_first_write(index: &WatchIndex, write: Request) -> Vec<(SetId, Revision)> {
         let mut store = Store::new();
         store.on_level(PEER_PROTOCOL_LEVEL);
-        store.apply(&Command::of_write(write));
+        store.apply(&Command::from_write(write));
         let mut index = index.lock();
         index.take_signals(ENGINE);
         index.on_applied(Revision::ZERO, store.view());

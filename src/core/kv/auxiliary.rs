@@ -158,7 +158,11 @@ impl AuxiliaryState {
             return true;
         }
         let mut writer = PageWriter::default();
-        self.versions.iter_from(0).take(count).filter_map(IndexEntry::of).for_each(|entry| writer.push(entry));
+        self.versions
+            .iter_from(0)
+            .take(count)
+            .filter_map(IndexEntry::from_version)
+            .for_each(|entry| writer.push(entry));
         self.extracted_index.extend(writer.finish());
         self.versions.drop_front(count);
         self.versions.is_empty()
@@ -249,7 +253,7 @@ impl AuxiliaryState {
         offer: &mut dyn FnMut(&[u8]) -> Option<()>,
     ) -> Option<()> {
         if !cursor.has_extent && extent.total != Digest::default() {
-            let mut item = ShortItem::of(HISTORY_EXTENT, &[extent.oldest.0, extent.last_replacement.0]);
+            let mut item = ShortItem::new(HISTORY_EXTENT, &[extent.oldest.0, extent.last_replacement.0]);
             offer(item.raw(&extent.total_before.to_bytes()).raw(&extent.total.to_bytes()).bytes())?;
             cursor.has_extent = true;
         }
@@ -284,7 +288,7 @@ impl AuxiliaryState {
 struct ShortItem<const BYTES: usize = 40>([u8; BYTES], usize);
 
 impl ShortItem {
-    fn of(tag: u8, numbers: &[u64]) -> ShortItem {
+    fn new(tag: u8, numbers: &[u64]) -> ShortItem {
         let mut item = ShortItem::empty();
         numbers.iter().copied().fold(item.tag(tag), Pack::number);
         item
@@ -323,7 +327,7 @@ impl<const BYTES: usize> Pack for ShortItem<BYTES> {
 
 impl Counters {
     fn item(self) -> Option<ShortItem> {
-        (self != Counters::default()).then(|| ShortItem::of(COUNTERS, &[self.trimmed, self.last_session]))
+        (self != Counters::default()).then(|| ShortItem::new(COUNTERS, &[self.trimmed, self.last_session]))
     }
 
     pub fn digest(self) -> Digest {
@@ -338,7 +342,7 @@ fn version_head(replacement: Replacement) -> ShortItem {
         Some(KeyExpiry::Lease(id)) => (VERSION_WITH_LEASE, Some(id.0)),
         Some(KeyExpiry::DeadlineMs(deadline_ms)) => (VERSION_WITH_DEADLINE, Some(deadline_ms)),
     };
-    let mut head = ShortItem::of(tag, &[replacement.revision.0]);
+    let mut head = ShortItem::new(tag, &[replacement.revision.0]);
     head.raw(&replacement.time_s.to_be_bytes()).tag(replacement.is_indexed.into());
     if let Some(expiry) = expiry {
         head.number(expiry);
@@ -375,7 +379,7 @@ pub(super) fn unpack_version(item: &[u8]) -> Option<(Replacement, RecordParts<'_
 
 #[inline]
 fn metadata_item(ChangeMetadata { from, date_ms, author }: ChangeMetadata) -> ShortItem {
-    ShortItem::of(CHANGE_METADATA, &[from.0, date_ms, author.0])
+    ShortItem::new(CHANGE_METADATA, &[from.0, date_ms, author.0])
 }
 
 #[inline]
@@ -390,7 +394,7 @@ pub(super) fn span_item(revision: Revision, span: &Span) -> Vec<u8> {
 }
 
 pub(super) fn compaction_item(revision: Revision) -> Vec<u8> {
-    ShortItem::of(COMPACTION, &[revision.0]).bytes().to_vec()
+    ShortItem::new(COMPACTION, &[revision.0]).bytes().to_vec()
 }
 
 pub(super) fn url_item(node: NodeId, url: &[u8]) -> Vec<u8> {
@@ -406,7 +410,7 @@ pub(super) fn oldest_keys_item(keys: &[Box<[u8]>]) -> Vec<u8> {
 }
 
 fn session_item(head: SessionHead) -> ShortItem {
-    ShortItem::of(SESSION, &[head.id, head.used, head.forgotten]).owned_by(head.owner)
+    ShortItem::new(SESSION, &[head.id, head.used, head.forgotten]).owned_by(head.owner)
 }
 
 fn lease_tag(state: LeaseState) -> u8 {
@@ -428,7 +432,7 @@ fn unpack_lease(state: LeaseState, from: &mut Unpacker<'_>) -> Option<LeaseHead>
 }
 
 fn lease_item(tag: u8, head: LeaseHead) -> ShortItem {
-    ShortItem::of(tag, &[head.id.0, head.ttl_ms, head.deadline_ms]).owned_by(head.owner)
+    ShortItem::new(tag, &[head.id.0, head.ttl_ms, head.deadline_ms]).owned_by(head.owner)
 }
 
 /// Calls `take` with the item. Most keys need no allocation.
@@ -455,7 +459,7 @@ pub(super) fn pack_result_item(session: u64, number: u64, write: u64, result: &C
 
 /// Uses the `hash` of the record, which the store has computed anyway.
 pub(super) fn version_digest(replacement: Replacement, hash: u64) -> Digest {
-    Digest::of(version_head(replacement).bytes(), hash)
+    Digest::from_content(version_head(replacement).bytes(), hash)
 }
 
 pub(super) fn session_digest(head: SessionHead) -> Digest {
@@ -481,7 +485,7 @@ pub(super) fn expiring_digest(expiry: KeyExpiry, key: &[u8]) -> Digest {
 
 /// For all items except past versions.
 pub(super) fn item_digest(item: &[u8]) -> Digest {
-    Digest::of(item, 0)
+    Digest::from_content(item, 0)
 }
 
 pub(super) enum AuxiliaryItem<'a> {

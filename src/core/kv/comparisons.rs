@@ -41,7 +41,7 @@ struct OpenComparison {
 }
 
 impl SlicedComparisons {
-    pub fn of(routine: Arc<Routine>) -> SlicedComparisons {
+    pub fn new(routine: Arc<Routine>) -> SlicedComparisons {
         let mut open = VecDeque::new();
         for instruction in routine.instructions() {
             let Instruction::If { conditions, .. } = instruction else { continue };
@@ -184,7 +184,7 @@ pub(super) struct PendingRoutine {
 
 impl PendingRoutine {
     pub fn new(routine: Arc<Routine>, caller: CurrentCaller) -> PendingRoutine {
-        PendingRoutine { comparisons: SlicedComparisons::of(routine), caller, result: None }
+        PendingRoutine { comparisons: SlicedComparisons::new(routine), caller, result: None }
     }
 
     pub fn caller(&self) -> CurrentCaller {

@@ -41,7 +41,7 @@ impl Draft<'_> {
         }
         let page = self.scan(&Scan::keys(self.stored.rest_of(&scan.range, from)).limit(scan.limit))?;
         let position_of = |key| self.stored.count(&scan.range.clone().before(key, Order::Ascending));
-        let cursor = page.next.as_ref().map_or(Cursor::ZERO, |key| Cursor::of(key, position_of(key)));
+        let cursor = page.next.as_ref().map_or(Cursor::ZERO, |key| Cursor::from_key(key, position_of(key)));
         let page = InstructionResult::Page { page: Box::new(page), leases: Vec::new() };
         Ok(InstructionResult::Branch {
             held: true,

@@ -29,7 +29,7 @@ impl Digest {
     }
 
     /// The sum for a single item of the auxiliary state.
-    pub(super) fn of(bytes: &[u8], seed: u64) -> Digest {
+    pub(super) fn from_content(bytes: &[u8], seed: u64) -> Digest {
         Digest(xxh3_64_with_seed(bytes, seed))
     }
 
@@ -41,7 +41,7 @@ impl Digest {
         self.0.to_be_bytes()
     }
 
-    pub(super) fn of_access(access: &raftkv_auth::Access) -> Digest {
+    pub(super) fn from_access(access: &raftkv_auth::Access) -> Digest {
         Digest(access.digest())
     }
 
@@ -56,7 +56,7 @@ impl Digest {
     }
 
     /// The sum for the records of a state whose digest at `revision` is known: the reverse of [`Digest::at`].
-    pub fn of_state(digest: u64, revision: Revision) -> Digest {
+    pub fn from_state(digest: u64, revision: Revision) -> Digest {
         Digest(Digest(digest).at(revision))
     }
 

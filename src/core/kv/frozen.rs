@@ -79,7 +79,7 @@ impl Frozen {
     ///
     /// The copy for a backup visits all its leases here, which may take too long for the consensus thread.
     pub fn digest(&self) -> u64 {
-        Digest::of_state(self.digest, self.revision).plus(self.auxiliary.renewals_digest()).at(self.revision)
+        Digest::from_state(self.digest, self.revision).plus(self.auxiliary.renewals_digest()).at(self.revision)
     }
 
     /// The number of records.

@@ -109,7 +109,7 @@ impl StagedLists {
         }
         parts.push(PackedPart::new(caller, now_ms, part));
         if part.is_last {
-            return Staging::Complete(ListDeletion::of(parts));
+            return Staging::Complete(ListDeletion::from_parts(parts));
         }
         self.push(parts);
         Staging::Staged
@@ -150,7 +150,7 @@ pub(super) struct ListDeletion {
 }
 
 impl ListDeletion {
-    fn of(parts: Vec<PackedPart>) -> ListDeletion {
+    fn from_parts(parts: Vec<PackedPart>) -> ListDeletion {
         let parts = parts.into_iter().map(|part| part.keys).collect();
         let mut deletion = ListDeletion { parts, ..ListDeletion::default() };
         (0..deletion.parts.len()).for_each(|position| deletion.advance(position));

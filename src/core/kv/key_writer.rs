@@ -74,7 +74,7 @@ impl<'a> KeyWriter<'a> {
                 ExpiryChange::Kept => expiries.expiry_of(key),
             };
             if !quotas.is_empty() {
-                quotas.count(key, QuotaDelta::of(key, record.map(value_bytes), Some(value.len())));
+                quotas.count(key, QuotaDelta::new(key, record.map(value_bytes), Some(value.len())));
             }
             Some(NewValue { value, old_expiry })
         });
@@ -152,7 +152,7 @@ impl<'a> KeyWriter<'a> {
     #[inline(always)]
     fn count_in_quotas(&mut self, key: &[u8], old: Option<&Record>, new: Option<&Record>) {
         if !self.quotas.is_empty() {
-            self.quotas.count(key, QuotaDelta::of(key, old.map(value_bytes), new.map(value_bytes)));
+            self.quotas.count(key, QuotaDelta::new(key, old.map(value_bytes), new.map(value_bytes)));
         }
     }
 
@@ -160,6 +160,6 @@ impl<'a> KeyWriter<'a> {
     #[inline(always)]
     fn keep_replaced(&mut self, old: Replaced<'_>, new: Option<&Record>) {
         self.work.add_bytes(old.record.value().len());
-        self.revisions.note_replacement(old, || new.map(Lineage::of), self.context);
+        self.revisions.note_replacement(old, || new.map(Lineage::from_record), self.context);
     }
 }

@@ -113,7 +113,7 @@ impl<K: Keyed> Keys<K> {
     }
 
     /// A list of one item.
-    pub fn of(keyed: K) -> Keys<K> {
+    pub fn from_key(keyed: K) -> Keys<K> {
         Keys::from_slots(vec![KeySlot { head: 0, keyed }])
     }
 

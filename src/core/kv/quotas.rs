@@ -25,7 +25,7 @@ pub(super) struct Measurement {
 }
 
 impl Measurement {
-    pub fn of(prefix: Bytes) -> Measurement {
+    pub fn new(prefix: Bytes) -> Measurement {
         Measurement { next: prefix.clone(), prefix }
     }
 
@@ -34,7 +34,7 @@ impl Measurement {
         let records = records.iter_from(Bound::Included(&self.next));
         let mut records = records.take_while(|record| record.key().starts_with(&self.prefix));
         for record in records.by_ref().take(lowered!(STEP_KEYS)) {
-            quotas.count(record.key(), QuotaDelta::of(record.key(), None, Some(record.value().len())));
+            quotas.count(record.key(), QuotaDelta::new(record.key(), None, Some(record.value().len())));
             work.add_keys(1);
         }
         let Some(record) = records.next() else { return false };
@@ -62,7 +62,7 @@ impl View<'_> {
         self,
         changes: impl Iterator<Item = (&'k [u8], Option<usize>)>,
     ) -> Result<(), TransactionError> {
-        let growths = changes.map(|(key, new)| (key, QuotaDelta::of(key, self.get(key).map(value_bytes), new)));
+        let growths = changes.map(|(key, new)| (key, QuotaDelta::new(key, self.get(key).map(value_bytes), new)));
         let exceeded = self.access().quotas().first_exceeded(growths);
         exceeded.map_or(Ok(()), |exceeded| Err(TransactionError::QuotaExceeded(exceeded)))
     }

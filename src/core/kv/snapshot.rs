@@ -26,7 +26,7 @@ pub struct SnapshotAbout {
 
 impl SnapshotAbout {
     /// Describes a state that includes the log up to `last`.
-    pub fn of(
+    pub fn new(
         state: &Frozen,
         last: EntryId,
         level: u32,

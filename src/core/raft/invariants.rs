@@ -23,7 +23,7 @@ pub(super) struct StateBeforeStep {
 }
 
 impl StateBeforeStep {
-    pub fn of(raft: &Raft, input: &Input) -> StateBeforeStep {
+    pub fn new(raft: &Raft, input: &Input) -> StateBeforeStep {
         StateBeforeStep {
             hard_state: raft.hard_state,
             is_leader: matches!(raft.state, RoleState::Leader(_)),

@@ -210,7 +210,7 @@ mod tests {
         let config = Config {
             id: member(1).id,
             instance,
-            bootstrap: Members::of(ClusterId(1), [1, 2, 3].map(member).to_vec()),
+            bootstrap: Members::new(ClusterId(1), [1, 2, 3].map(member).to_vec()),
             election_timeout_min: limits::ELECTION_TIMEOUT_MIN,
             election_timeout_max: limits::ELECTION_TIMEOUT_MAX,
             heartbeat: limits::HEARTBEAT_INTERVAL,

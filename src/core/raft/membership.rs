@@ -225,7 +225,7 @@ impl Membership {
             "the cluster has removed node {id} with log entry {at}: it gets no data, and serves nobody. Stop it. To bring it \
              back, start it with an empty directory and {join}; with TLS, it needs a new id and certificate",
             id = self.id,
-            join = names.of(NodeOption::Join)
+            join = names.name(NodeOption::Join)
         )
     }
 
@@ -253,7 +253,7 @@ mod tests {
         let member =
             |id, instance: Option<u128>| Member { id, instance: instance.map(InstanceId), address: "host:1".into() };
         let with =
-            |learners| Arc::new(Members { learners, ..Members::of(ClusterId(1), vec![member(leader, Some(1))]) });
+            |learners| Arc::new(Members { learners, ..Members::new(ClusterId(1), vec![member(leader, Some(1))]) });
         let mut membership = Membership {
             id: leader,
             instance: InstanceId(1),

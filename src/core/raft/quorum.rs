@@ -68,45 +68,45 @@ mod tests {
     }
 
     /// Members 1, 2, ... have reached `values`. A member with 0 does not count.
-    fn of(members: &Members, values: &[u64]) -> Option<u64> {
+    fn quorum_value(members: &Members, values: &[u64]) -> Option<u64> {
         reached(members, |member| values.get(member.id.get() as usize - 1).copied().filter(|value| *value > 0))
     }
 
     #[test]
     fn the_median_decides_at_every_size() {
-        assert_eq!(of(&members(1, &[], &[]), &[7]), Some(7));
-        assert_eq!(of(&members(2, &[], &[]), &[7, 5]), Some(5));
-        assert_eq!(of(&members(3, &[], &[]), &[9, 2, 5]), Some(5));
-        assert_eq!(of(&members(4, &[], &[]), &[9, 8, 5, 1]), Some(5));
-        assert_eq!(of(&members(5, &[], &[]), &[1, 9, 3, 8, 2]), Some(3));
-        assert_eq!(of(&members(7, &[], &[]), &[1, 2, 3, 4, 5, 6, 7]), Some(4));
+        assert_eq!(quorum_value(&members(1, &[], &[]), &[7]), Some(7));
+        assert_eq!(quorum_value(&members(2, &[], &[]), &[7, 5]), Some(5));
+        assert_eq!(quorum_value(&members(3, &[], &[]), &[9, 2, 5]), Some(5));
+        assert_eq!(quorum_value(&members(4, &[], &[]), &[9, 8, 5, 1]), Some(5));
+        assert_eq!(quorum_value(&members(5, &[], &[]), &[1, 9, 3, 8, 2]), Some(3));
+        assert_eq!(quorum_value(&members(7, &[], &[]), &[1, 2, 3, 4, 5, 6, 7]), Some(4));
     }
 
     #[test]
     fn less_than_a_majority_reaches_nothing() {
-        assert_eq!(of(&members(3, &[], &[]), &[9, 0, 0]), None);
-        assert_eq!(of(&members(4, &[], &[]), &[9, 9, 0, 0]), None);
-        assert_eq!(of(&members(0, &[], &[1]), &[9]), None);
+        assert_eq!(quorum_value(&members(3, &[], &[]), &[9, 0, 0]), None);
+        assert_eq!(quorum_value(&members(4, &[], &[]), &[9, 9, 0, 0]), None);
+        assert_eq!(quorum_value(&members(0, &[], &[1]), &[9]), None);
     }
 
     #[test]
     fn a_joint_change_needs_a_majority_of_both_sets() {
         let joint = members(3, &[3, 4, 5], &[]);
-        assert_eq!(of(&joint, &[9, 9, 1, 1, 4]), Some(1));
-        assert_eq!(of(&joint, &[9, 9, 1, 6, 4]), Some(4));
-        assert_eq!(of(&joint, &[9, 9, 9, 0, 0]), None);
+        assert_eq!(quorum_value(&joint, &[9, 9, 1, 1, 4]), Some(1));
+        assert_eq!(quorum_value(&joint, &[9, 9, 1, 6, 4]), Some(4));
+        assert_eq!(quorum_value(&joint, &[9, 9, 9, 0, 0]), None);
     }
 
     #[test]
     fn a_rejoining_id_counts_in_no_majority_of_the_outgoing_voters() {
         let mut rejoin = members(3, &[1, 2, 3], &[]);
         rejoin.voters[2].instance = Some(InstanceId(103));
-        assert_eq!(of(&rejoin, &[9, 0, 9]), None);
-        assert_eq!(of(&rejoin, &[9, 4, 9]), Some(4));
+        assert_eq!(quorum_value(&rejoin, &[9, 0, 9]), None);
+        assert_eq!(quorum_value(&rejoin, &[9, 4, 9]), Some(4));
     }
 
     #[test]
     fn learners_never_count() {
-        assert_eq!(of(&members(3, &[], &[4, 5]), &[9, 0, 0, 9, 9]), None);
+        assert_eq!(quorum_value(&members(3, &[], &[4, 5]), &[9, 0, 0, 9, 9]), None);
     }
 }

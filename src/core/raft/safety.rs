@@ -20,7 +20,7 @@ pub(super) enum Exemption {
 
 impl Exemption {
     #[inline]
-    pub fn of(input: &Input) -> Option<Exemption> {
+    pub fn from_input(input: &Input) -> Option<Exemption> {
         match input {
             Input::Message(Message { body: Body::Vote { transfer: true, .. }, .. }) => Some(Exemption::TransferVote),
             Input::Disk(DiskEvent::StateLoaded { .. }) => Some(Exemption::StateLoaded),
@@ -47,7 +47,7 @@ pub(super) struct SafetyState {
 
 impl SafetyState {
     #[inline]
-    pub fn of(raft: &Raft) -> SafetyState {
+    pub fn from_raft(raft: &Raft) -> SafetyState {
         SafetyState {
             id: raft.config.id,
             hard_state: raft.hard_state,

@@ -12,9 +12,9 @@ use super::{
 impl Raft {
     /// Handles one input at `now`, and appends the resulting requests to `out`.
     pub fn step(&mut self, now: Moment, input: Input, out: &mut Outputs) {
-        let before = (cfg!(debug_assertions) && asserting()).then(|| invariants::StateBeforeStep::of(self, &input));
-        let safety_before = safety::SafetyState::of(self);
-        let exemption = safety::Exemption::of(&input);
+        let before = (cfg!(debug_assertions) && asserting()).then(|| invariants::StateBeforeStep::new(self, &input));
+        let safety_before = safety::SafetyState::from_raft(self);
+        let exemption = safety::Exemption::from_input(&input);
         match input {
             Input::Tick => self.on_tick(now, out),
             Input::Message(message) => self.on_message(now, message, out),
@@ -41,7 +41,7 @@ impl Raft {
         self.deliver_committed(out);
         self.log.forget(self.settled(), self.config.log_memory_bytes_max);
         if asserting() {
-            safety::SafetyState::of(self).check_step(now, &safety_before, exemption);
+            safety::SafetyState::from_raft(self).check_step(now, &safety_before, exemption);
         }
         if let Some(before) = before {
             invariants::check(self);

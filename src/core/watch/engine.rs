@@ -68,7 +68,7 @@ impl WatchBudget {
 ///
 /// The engine does no input or output, and works only when its owner calls it. The owner's duties:
 ///
-/// 1. Pass each request of a client through [`WatchRoute::of`](crate::WatchRoute::of). Give the requests for the
+/// 1. Pass each request of a client through [`WatchRoute::from_event`](crate::WatchRoute::from_event). Give the requests for the
 ///    engine to [`on_request`](Self::on_request). Each request gets exactly one answer, from step 6 or from consensus.
 /// 2. Show each reply of consensus to [`takes_reply`](Self::takes_reply) first. If the engine takes the reply, drop it:
 ///    the client gets its answer from step 6.

@@ -32,7 +32,7 @@ impl WatchRoute {
     /// A poll is a linearizable read if it starts "from now", or if it must not wait. Such a poll goes to consensus,
     /// because this node's own revision may lag.
     #[inline(always)]
-    pub fn of(event: FromNet) -> WatchRoute {
+    pub fn from_event(event: FromNet) -> WatchRoute {
         match event {
             FromNet::Request { origin, request: Request::Changes(poll), .. }
                 if poll.waits() || mutant(Guard::WatchNowConfirmed) =>

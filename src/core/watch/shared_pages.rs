@@ -52,7 +52,7 @@ struct PollSelection {
 }
 
 impl PollSelection {
-    fn of(poll: &WatchPoll, set: SetId) -> PollSelection {
+    fn new(poll: &WatchPoll, set: SetId) -> PollSelection {
         PollSelection {
             set,
             from: poll.watch.from.filter(|_| !mutant(Guard::SharedPageFits)),
@@ -124,7 +124,7 @@ impl SharedPages {
     ) -> Result<(Revision, ChangePage), Error> {
         let (view, poll) = (permit.view(), permit.read());
         let revision = view.revision();
-        let selection = PollSelection::of(poll, set.id);
+        let selection = PollSelection::new(poll, set.id);
         if let Some(copy) = self.pages.get(&selection).and_then(|shared| shared.copy(arrival, set, revision)) {
             return Ok(copy);
         }

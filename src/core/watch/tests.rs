@@ -39,7 +39,12 @@ fn origin(client: u32) -> Origin {
 
 fn route(client: u32, request: Request) -> WatchRoute {
     let if_not_leading = IfNotLeading::Read;
-    WatchRoute::of(FromNet::Request { origin: origin(client), request, if_not_leading, handed_on: Moment::ZERO })
+    WatchRoute::from_event(FromNet::Request {
+        origin: origin(client),
+        request,
+        if_not_leading,
+        handed_on: Moment::ZERO,
+    })
 }
 
 fn page_of(reply: &Reply) -> &ChangePage {
@@ -86,7 +91,7 @@ impl Rig {
     }
 
     fn watch(&mut self, client: u32, watch: Watch, from: u64, wait: Duration) {
-        let poll = WatchPoll::of(watch.from_revision(Revision(from))).waiting(wait);
+        let poll = WatchPoll::from_watch(watch.from_revision(Revision(from))).waiting(wait);
         self.submit(client, Request::Changes(Box::new(poll)));
     }
 

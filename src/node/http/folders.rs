@@ -110,7 +110,7 @@ impl FolderQuery {
                 page.next = Some(format!("/v1/folder?prefix={prefix}&limit={}&from={from}{previews}", self.limit));
                 break;
             }
-            let entry = FolderEntry::of(&key, self.prefix.len());
+            let entry = FolderEntry::new(&key, self.prefix.len());
             let covered = match &entry {
                 FolderEntry::Folder { prefix, .. } => KeyRange::prefix(prefix),
                 FolderEntry::Key(key) => KeyRange::key(key),
@@ -130,7 +130,7 @@ impl FolderQuery {
 impl FolderEntry {
     /// The entry that shows `key` in the listing of its first `prefix_bytes`. The slash before the number of a Redis
     /// database ends no folder. This holds whatever follows that slash, or else two folders would overlap.
-    fn of(key: &Bytes, prefix_bytes: usize) -> FolderEntry {
+    fn new(key: &Bytes, prefix_bytes: usize) -> FolderEntry {
         let rest = &key[prefix_bytes..];
         let precedes_database =
             |at: usize| rest[..at].strip_suffix(b"redis").is_some_and(|start| start.ends_with(&RESERVED));

@@ -36,7 +36,7 @@ pub struct SharedRoster {
 }
 
 impl SharedRoster {
-    pub(super) fn of(me: &Me) -> SharedRoster {
+    pub(super) fn new(me: &Me) -> SharedRoster {
         let http_urls = [(me.id, me.http_url.clone())].into();
         let roster = Roster { known: me.known.clone(), http_urls, ..Roster::default() };
         let shared = SharedRoster { own: Some(me.id), ..SharedRoster::default() };

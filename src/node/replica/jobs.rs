@@ -72,7 +72,7 @@ impl StateCopy {
     /// For a backup, this may take too long for the consensus thread: see [`Frozen::digest`].
     pub fn describe(self) -> FrozenState {
         let StateCopy { records, last, level, cluster_time_ms, members } = self;
-        FrozenState { about: SnapshotAbout::of(&records, last, level, cluster_time_ms, members), records }
+        FrozenState { about: SnapshotAbout::new(&records, last, level, cluster_time_ms, members), records }
     }
 }
 
@@ -92,7 +92,7 @@ pub struct EndedSnapshot {
 }
 
 impl EndedSnapshot {
-    pub fn of(about: &SnapshotAbout, bytes: u64) -> EndedSnapshot {
+    pub fn new(about: &SnapshotAbout, bytes: u64) -> EndedSnapshot {
         let SnapshotAbout { revision, records: keys, .. } = *about;
         let index = about.last.index;
         EndedSnapshot { index, result: Ok(Outcome::Snapshot { revision, index, bytes, keys }) }

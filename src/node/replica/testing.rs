@@ -73,7 +73,7 @@ pub fn link_up_with(peer: u32, level: u32, data_bytes_max: u64) -> FromNet {
 pub fn members() -> Members {
     let member = |id| Member { id: node(id), instance: Some(instance(id)), address: format!("h:{id}").into() };
     let voters = (1..=5).map(member).collect();
-    Members::of(ClusterId(1), voters)
+    Members::new(ClusterId(1), voters)
 }
 
 pub fn config(seed: u64, shared: Arc<SharedState>) -> ReplicaConfig {
@@ -106,15 +106,15 @@ impl Rig {
 
     /// Most methods address their messages to node 1, whatever this `id` is.
     pub fn start_as(id: u32, seed: u64) -> Rig {
-        Rig::of_members(id, members(), seed)
+        Rig::from_members(id, members(), seed)
     }
 
     /// Node 1 of three.
-    pub fn of_three() -> Rig {
-        Rig::of_members(1, Members::of(ClusterId(1), members().voters[..3].to_vec()), 0)
+    pub fn with_three_nodes() -> Rig {
+        Rig::from_members(1, Members::new(ClusterId(1), members().voters[..3].to_vec()), 0)
     }
 
-    pub fn of_members(id: u32, bootstrap: Members, seed: u64) -> Rig {
+    pub fn from_members(id: u32, bootstrap: Members, seed: u64) -> Rig {
         let log = LogTail {
             term_runs: vec![(LogIndex(1), Term(1))],
             last_index: LogIndex(1),
@@ -132,7 +132,7 @@ impl Rig {
 
     /// An empty node that waits until a cluster takes it in.
     pub fn joining() -> Rig {
-        Rig::with_bootstrap(1, Members::of(ClusterId(1), Vec::new()), Recovered::default(), 0)
+        Rig::with_bootstrap(1, Members::new(ClusterId(1), Vec::new()), Recovered::default(), 0)
     }
 
     fn with_bootstrap(id: u32, bootstrap: Members, recovered: Recovered, seed: u64) -> Rig {
@@ -180,7 +180,7 @@ impl Rig {
 
     pub fn on_net(&mut self, event: FromNet) -> Effects {
         let mut passed = Vec::new();
-        match WatchRoute::of(event) {
+        match WatchRoute::from_event(event) {
             WatchRoute::Engine(origin, request) => {
                 self.engine.on_request(self.now, origin, request, &mut |event| passed.push(event));
             }

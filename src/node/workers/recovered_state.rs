@@ -97,7 +97,7 @@ fn apply_until(
     }
     let empty = || OpenError::Configuration("the log names no members, so it has no data of a cluster".to_string());
     let records = store.freeze_for_backup();
-    Ok((SnapshotAbout::of(&records, last, level, time_ms, members.ok_or_else(empty)?), records))
+    Ok((SnapshotAbout::new(&records, last, level, time_ms, members.ok_or_else(empty)?), records))
 }
 
 #[cfg(test)]

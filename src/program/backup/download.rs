@@ -294,7 +294,7 @@ impl<W: Write> Read for CheckedCopy<'_, W> {
 /// Compares the file on the disk with what was written. Removes it if it differs, because it would replace an
 /// older and intact backup.
 fn read_back(path: &Path, written: u32, cancellation: &Cancellation) -> Result<Fingerprint, BackupError> {
-    let fingerprint = Fingerprint::of(path)?;
+    let fingerprint = Fingerprint::from_path(path)?;
     let why = match checksum_on_disk(path, cancellation) {
         Ok(read) if read == written => return Ok(fingerprint),
         Err(BackupError::Output(error)) => error.to_string(),

@@ -79,7 +79,7 @@ impl BackupFile {
     }
 
     /// The backup of a state that [`state_at`](crate::continuous::state_at) has built.
-    pub fn of_state(name: String, store: &Store, position: ReplayPosition) -> Result<BackupFile, ReadError> {
+    pub fn from_state(name: String, store: &Store, position: ReplayPosition) -> Result<BackupFile, ReadError> {
         let source: Box<dyn Read + Send> = Box::new(position.image_of(store));
         let image = ImageReader::open(source).map_err(|error| ReadError::in_file(&name, error))?;
         Ok(BackupFile { name, bytes: 0, image, etcd: None, position: Some(position) })
@@ -107,17 +107,17 @@ pub struct BackupInput {
 
 impl BackupInput {
     /// `name` names the file in messages.
-    pub fn of_file(name: String, path: &Path) -> Result<BackupInput, ReadError> {
+    pub fn from_file(name: String, path: &Path) -> Result<BackupInput, ReadError> {
         let opened = File::open(path).and_then(|file| Ok((file.metadata()?, file.try_clone()?, file)));
         let (metadata, second, file) = opened.map_err(|error| ReadError::in_file(&name, error))?;
         if metadata.is_dir() {
             return Err(ReadError::IsDirectory { name });
         }
         let regular = metadata.is_file().then_some((second, metadata.len()));
-        Ok(BackupInput { regular, ..BackupInput::of_stream(name, Box::new(file))? })
+        Ok(BackupInput { regular, ..BackupInput::from_stream(name, Box::new(file))? })
     }
 
-    pub fn of_stream(name: String, mut stream: Box<dyn Read + Send>) -> Result<BackupInput, ReadError> {
+    pub fn from_stream(name: String, mut stream: Box<dyn Read + Send>) -> Result<BackupInput, ReadError> {
         let mut beginning = Vec::new();
         let read = stream.by_ref().take(BEGINNING_BYTES).read_to_end(&mut beginning);
         read.map_err(|error| ReadError::in_file(&name, error))?;

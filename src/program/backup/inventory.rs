@@ -27,13 +27,13 @@ impl Fingerprint {
         Fingerprint { inode: metadata.ino(), bytes, modified: metadata.modified().ok() }
     }
 
-    pub fn of(path: &Path) -> io::Result<Fingerprint> {
+    pub fn from_path(path: &Path) -> io::Result<Fingerprint> {
         path.metadata().map(|metadata| Fingerprint::new(&metadata, metadata.len()))
     }
 
     /// Says how the file at `path` differs.
     fn difference(self, path: &Path) -> Option<String> {
-        Some(match Fingerprint::of(path) {
+        Some(match Fingerprint::from_path(path) {
             Ok(found) if found == self => return None,
             Ok(found) if found.inode != self.inode => "was replaced".to_string(),
             Ok(found) if found.bytes < self.bytes => "was truncated".to_string(),
@@ -59,7 +59,7 @@ impl Inventory {
     /// Records the present fingerprint of the file, or forgets a file that is absent.
     pub fn accept(&mut self, path: &Path) {
         self.files.remove(path);
-        if let Ok(fingerprint) = Fingerprint::of(path) {
+        if let Ok(fingerprint) = Fingerprint::from_path(path) {
             self.insert(path, fingerprint);
         }
     }

@@ -114,7 +114,7 @@ impl NewFile {
     }
 
     /// Writes to a stream that is open already. `name` is for messages.
-    pub fn of_stream(name: PathBuf, stream: File) -> NewFile {
+    pub fn from_stream(name: PathBuf, stream: File) -> NewFile {
         NewFile { path: name, if_exists: IfExists::Refuse, target: FileTarget::Stream(stream), unsynced_bytes: 0 }
     }
 

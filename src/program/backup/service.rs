@@ -170,8 +170,8 @@ impl PeriodicService {
 
     /// Verifies a backup of an earlier run. A young file may be damaged, because an overwrite renews its modification time.
     fn is_intact(&mut self, path: &Path) -> bool {
-        let mut keyring = Keyring::of(std::mem::replace(&mut self.encryption, Encryption::None));
-        let opened = BackupInput::of_file("the file".to_string(), path)
+        let mut keyring = Keyring::from_encryption(std::mem::replace(&mut self.encryption, Encryption::None));
+        let opened = BackupInput::from_file("the file".to_string(), path)
             .and_then(|input| BackupFile::open_image(input, &mut keyring));
         self.encryption = keyring.into_secret();
         let on_progress =

@@ -41,7 +41,7 @@ pub fn answer(input: &[u8]) -> bool {
     }
     let others = Vec::from_iter(report.peers().map(|peer| MemberReport { member: peer.id, ..report.clone() }));
     let agrees = report.peers().zip(&others).all(|(peer, other)| check_agreement(&report, peer, other).is_ok());
-    agrees && ClusterPlan::of(others.iter().chain([&report]).collect()).is_ok()
+    agrees && ClusterPlan::from_reports(others.iter().chain([&report]).collect()).is_ok()
 }
 
 /// The answer of a member that is not fenced, and waits for no image. `None`: it refuses the request.

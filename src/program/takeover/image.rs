@@ -23,7 +23,7 @@ pub(crate) struct ConvertedDatabase {
 
 impl ConvertedDatabase {
     /// Converts the first `bytes` of `database`. Equal states give equal bytes, so most members need no other member's image.
-    pub fn of(database: &File, bytes: u64, folder: &Path) -> Result<ConvertedDatabase, ImageError> {
+    pub fn new(database: &File, bytes: u64, folder: &Path) -> Result<ConvertedDatabase, ImageError> {
         let head = ImageHead { taken_ms: 0, cluster_name: "etcd".to_string() };
         let EtcdImage { mut source, content, leases, warnings, .. } =
             convert_etcd(database, bytes, &head, &mut TemporaryFiles(folder))?;

@@ -21,7 +21,7 @@ pub(crate) enum RunningCluster {
 
 impl RunningCluster {
     /// `planned` is the staged cluster of a member with a fence.
-    pub fn of(report: Option<&ClusterReport>, planned: Option<ClusterId>) -> RunningCluster {
+    pub fn from_report(report: Option<&ClusterReport>, planned: Option<ClusterId>) -> RunningCluster {
         let Some(ClusterReport { members: Some(members), index, follows_restore, .. }) = report else {
             return RunningCluster::New;
         };
@@ -45,10 +45,10 @@ mod tests {
 
     fn cluster(instance: InstanceId, index: u64, planned: u128) -> RunningCluster {
         let member = Member { id: NodeId::new(1).unwrap(), instance: Some(instance), address: "host:2380".into() };
-        let members = Some(Members::of(ClusterId(7), vec![member]).into());
+        let members = Some(Members::new(ClusterId(7), vec![member]).into());
         let report =
             ClusterReport { members, index: LogIndex(index), reaches_majority: true, follows_restore: false, level: 0 };
-        RunningCluster::of(Some(&report), Some(ClusterId(planned)))
+        RunningCluster::from_report(Some(&report), Some(ClusterId(planned)))
     }
 
     #[test]
@@ -57,6 +57,6 @@ mod tests {
         assert_eq!(cluster(InstanceId::for_takeover(5), 2, 8), RunningCluster::Successor);
         assert_eq!(cluster(InstanceId(5), 1, 8), RunningCluster::New);
         assert_eq!(cluster(InstanceId(5), 2, 8), RunningCluster::Unknown);
-        assert_eq!(RunningCluster::of(None, None), RunningCluster::New);
+        assert_eq!(RunningCluster::from_report(None, None), RunningCluster::New);
     }
 }

@@ -23,11 +23,11 @@ pub(crate) struct ClusterPlan<'a> {
 
 impl<'a> ClusterPlan<'a> {
     /// `reports` come from all started members, and agree about the members.
-    pub fn of(mut reports: Vec<&'a MemberReport>) -> Result<ClusterPlan<'a>, PlanRefusal> {
+    pub fn from_reports(mut reports: Vec<&'a MemberReport>) -> Result<ClusterPlan<'a>, PlanRefusal> {
         reports.sort_by_key(|report| report.member);
         let source = choose_source(&reports)?;
         let node_ids = node_ids(&source.members);
-        let mut members = Members::of(cluster_id(&reports), Vec::new());
+        let mut members = Members::new(cluster_id(&reports), Vec::new());
         let mut ordered = Vec::from_iter(&source.members);
         ordered.sort_by_key(|old| node_ids[&old.id]);
         for old in ordered {
@@ -126,7 +126,7 @@ mod tests {
             members: vec![member(1), member(2)],
             ..MemberReport::default()
         });
-        let id = |first, second| ClusterPlan::of(vec![first, second]).unwrap().members.cluster;
+        let id = |first, second| ClusterPlan::from_reports(vec![first, second]).unwrap().members.cluster;
         let other_directory = MemberReport { instance: WideId::new(9), ..two.clone() };
         let mut longer_log = two.clone();
         longer_log.log.committed += 1;

@@ -75,7 +75,7 @@ pub fn rehearse(settings: &RehearsalSettings<'_>) -> Result<Rehearsal, TakeoverE
         check_limits(&members)?;
     }
     let user_names = database.read_bucket(bucket::USERS)?.into_keys().collect();
-    let converted = ConvertedDatabase::of(&file, bytes, settings.temporary_folder)?;
+    let converted = ConvertedDatabase::new(&file, bytes, settings.temporary_folder)?;
     let summary = converted.summary();
     let ConvertedDatabase { content, leases, mut warnings, .. } = converted;
     warnings.extend(no_hash);

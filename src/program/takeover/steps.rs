@@ -231,7 +231,7 @@ impl Takeover<'_> {
             return Ok(Round::WaitsFor(reason));
         }
         let reports = answers.iter().map(|answer| &answer.report).chain([&self.report]).collect();
-        self.follow(&ClusterPlan::of(reports).map_err(refuse)?, &answers)
+        self.follow(&ClusterPlan::from_reports(reports).map_err(refuse)?, &answers)
     }
 
     fn describe_silent(&self, peer: &EtcdMember, error: &io::Error) -> String {
@@ -254,7 +254,10 @@ impl Takeover<'_> {
     /// A node answers at the URL of `peer`.
     fn meet_node(&self, peer: &EtcdMember) -> Result<Round, TakeoverError> {
         let certificates = self.settings.dial_certificates.as_ref();
-        let why = match RunningCluster::of(ask_node(&self.report, peer, certificates).as_ref(), self.fenced_cluster()) {
+        let why = match RunningCluster::from_report(
+            ask_node(&self.report, peer, certificates).as_ref(),
+            self.fenced_cluster(),
+        ) {
             RunningCluster::Planned => return Ok(Round::AllFenced),
             // The members are restored one after the other, so the old cluster may still run.
             RunningCluster::Successor if self.report.log.is_newly_restored() => {

@@ -72,7 +72,7 @@ fn on_unknown_token(cx: &mut Context<'_>, then: impl Continuation<()>) -> StepRe
     if cx.node.ignores_logins() {
         return identify_by_certificate(cx, then);
     }
-    Err(CallError::of(ErrorCode::LoginRequired, "the token is wrong, or has ended; log in again").about_token())
+    Err(CallError::from_code(ErrorCode::LoginRequired, "the token is wrong, or has ended; log in again").about_token())
 }
 
 fn identify_by_certificate(cx: &mut Context<'_>, then: impl Continuation<()>) -> StepResult {

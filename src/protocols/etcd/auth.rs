@@ -45,7 +45,7 @@ impl From<AccessRefusal> for CallError {
                 return CallError::new(Code::FailedPrecondition, refusal.to_string());
             }
         };
-        CallError { cause: refusal.to_string(), ..CallError::of_etcd(code, sentence) }
+        CallError { cause: refusal.to_string(), ..CallError::with_etcd_sentence(code, sentence) }
     }
 }
 
@@ -75,7 +75,7 @@ pub(crate) fn status(cx: &mut Context<'_>) -> StepResult {
 
 /// After this exact message, etcd's clients continue without a token.
 fn not_enabled() -> CallError {
-    CallError::of_etcd(Code::FailedPrecondition, "authentication is not enabled")
+    CallError::with_etcd_sentence(Code::FailedPrecondition, "authentication is not enabled")
 }
 
 /// The method Authenticate, which exchanges a password for a token.
@@ -111,7 +111,7 @@ fn on_login(answer: Answer, cx: &mut Context<'_>) -> StepResult {
         return Err(not_enabled());
     }
     if identity.caller.is_anonymous() {
-        return Err(CallError::of(ErrorCode::LoginFailed, "the name and the password are empty"));
+        return Err(CallError::from_code(ErrorCode::LoginFailed, "the name and the password are empty"));
     }
     // A rescue login gets no token, because a token would stay valid on all nodes after the rescue has ended.
     if identity.caller == Caller::RESCUE {
@@ -127,7 +127,9 @@ fn respond_with_token(caller: Caller, deadline: Moment, cx: &mut Context<'_>) ->
     match cx.node.sign_login(caller) {
         Some(token) => cx.finish(&AuthenticateResponse { header: cx.header(cx.local_revision()), token }),
         None if cx.node.now() < deadline => wait(WakeOn::Pause, move |cx| respond_with_token(caller, deadline, cx)),
-        None => Err(CallError::of(ErrorCode::Busy, "the cluster has no key for tokens yet; try again in a moment")),
+        None => {
+            Err(CallError::from_code(ErrorCode::Busy, "the cluster has no key for tokens yet; try again in a moment"))
+        }
     }
 }
 
@@ -185,7 +187,7 @@ fn with_hash(
 pub(crate) fn add_user(cx: &mut Context<'_>) -> StepResult {
     let AuthUserAddRequest { name, password, options, hashed_password } = take_request(cx)?;
     if name.is_empty() {
-        return Err(CallError::of_etcd(Code::InvalidArgument, "user name is empty"));
+        return Err(CallError::with_etcd_sentence(Code::InvalidArgument, "user name is empty"));
     }
     let add = |password| change(AccessChange::AddUser(NewUser { name, password, ..NewUser::default() }));
     // Treat an empty password as no password. Otherwise anyone could log in as this user.
@@ -226,7 +228,7 @@ pub(crate) fn revoke_role(cx: &mut Context<'_>) -> StepResult {
 pub(crate) fn add_role(cx: &mut Context<'_>) -> StepResult {
     let AuthRoleAddRequest { name } = take_request(cx)?;
     if name.is_empty() {
-        return Err(CallError::of_etcd(Code::InvalidArgument, "role name is empty"));
+        return Err(CallError::with_etcd_sentence(Code::InvalidArgument, "role name is empty"));
     }
     change(AccessChange::AddRole { role: name })
 }
@@ -252,7 +254,7 @@ fn permission_of(Rule { permission, range }: Rule) -> authpb::Permission {
 
 pub(crate) fn grant_permission(cx: &mut Context<'_>) -> StepResult {
     let AuthRoleGrantPermissionRequest { name, perm } = take_request(cx)?;
-    let requested = perm.ok_or_else(|| CallError::of_etcd(Code::InvalidArgument, "permission not given"))?;
+    let requested = perm.ok_or_else(|| CallError::with_etcd_sentence(Code::InvalidArgument, "permission not given"))?;
     let permission = Permission::ALL.into_iter().find(|known| *known as i32 == requested.perm_type);
     let permission = permission.ok_or_else(|| CallError::invalid("the permission has an unknown type"))?;
     let range = range_of_rule(&requested.key, &requested.range_end);

@@ -131,7 +131,7 @@ fn find_member(id: u64, then: impl Continuation<Option<MemberStatus>>) -> StepRe
 /// so this function checks the user's rights first.
 fn refuse(code: Code, sentence: &str, cx: &Context<'_>) -> StepResult {
     require_root(ROOT_OPERATION, cx)?;
-    Err(CallError::of_etcd(code, sentence))
+    Err(CallError::with_etcd_sentence(code, sentence))
 }
 
 /// Passes on the leader's own message, for a refusal that has no equivalent in etcd.
@@ -164,7 +164,7 @@ fn refusal_of_change(RefusedChange { error, reason }: RefusedChange) -> CallErro
     CallError {
         cause: format!("{}: {}", error.code.as_str(), error.message),
         cause_code: Some(error.code),
-        ..CallError::of_etcd(code, sentence)
+        ..CallError::with_etcd_sentence(code, sentence)
     }
 }
 
@@ -244,8 +244,10 @@ impl ChangeCall {
 /// Parses and checks the peer URLs of a request. A missing right is reported before an invalid URL.
 fn peer_urls(texts: &[String], cx: &Context<'_>) -> Result<Arc<[Url]>, CallError> {
     require_root(ROOT_OPERATION, cx)?;
-    let invalid =
-        |cause| CallError { cause, ..CallError::of_etcd(Code::InvalidArgument, "given member URLs are invalid") };
+    let invalid = |cause| CallError {
+        cause,
+        ..CallError::with_etcd_sentence(Code::InvalidArgument, "given member URLs are invalid")
+    };
     let mut urls = parse_urls(texts).map_err(invalid)?;
     urls.sort_unstable();
     urls.dedup();

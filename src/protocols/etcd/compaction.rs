@@ -17,7 +17,7 @@ use crate::step::{Context, StepResult, ask, routine_result, run_routine};
 
 pub(crate) fn compact(cx: &mut Context<'_>) -> StepResult {
     let request: CompactionRequest = take_request(cx)?;
-    let negative = |_| CallError::of(ErrorCode::RevisionCompacted, "no revision is negative");
+    let negative = |_| CallError::from_code(ErrorCode::RevisionCompacted, "no revision is negative");
     let wanted = Revision(request.revision.try_into().map_err(negative)?);
     ask(Instruction::Compact(wanted).into(), move |answer, cx| match answer {
         Err(error) if error.code == ErrorCode::UpgradeNeeded => compact_without_mark(wanted),

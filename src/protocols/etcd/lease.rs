@@ -41,7 +41,7 @@ pub(crate) fn grant(cx: &mut Context<'_>) -> StepResult {
     let granted_max_s = TTL_MAX.as_secs().cast_signed();
     let requested_max_s = if cx.is_gateway() { granted_max_s } else { REQUESTED_TTL_MAX_S };
     if request.ttl > requested_max_s {
-        return Err(CallError::of_etcd(Code::OutOfRange, "too large lease TTL"));
+        return Err(CallError::with_etcd_sentence(Code::OutOfRange, "too large lease TTL"));
     }
     // Over gRPC, a TTL above raftkv's maximum is shortened, and not refused. The response tells the client the granted
     // TTL.
@@ -57,7 +57,7 @@ pub(crate) fn grant(cx: &mut Context<'_>) -> StepResult {
         .returned
     {
         InstructionResult::Number(1) => granted((result.revision, request.id), cx),
-        _ => Err(CallError::of_etcd(Code::FailedPrecondition, "lease already exists")),
+        _ => Err(CallError::with_etcd_sentence(Code::FailedPrecondition, "lease already exists")),
     })
 }
 

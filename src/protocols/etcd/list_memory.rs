@@ -100,5 +100,5 @@ impl<T: ListPart> ParkedPart<T> {
 /// The error has the code UNAVAILABLE, after which etcd's clients repeat a read. They would not repeat it after `busy`.
 pub(crate) fn lack_of_memory(why: &str, cx: &Context<'_>) -> CallError {
     cx.node.count_refusal(CapacityLimit::Buffers);
-    CallError::of(ErrorCode::Timeout, format!("{why}; read again, at best in pages with a limit"))
+    CallError::from_code(ErrorCode::Timeout, format!("{why}; read again, at best in pages with a limit"))
 }

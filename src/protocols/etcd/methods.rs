@@ -298,15 +298,18 @@ pub(crate) fn prepare_store(precondition: Precondition, handler: Handler, cx: &m
 #[cold]
 fn admit_without_leader(precondition: Precondition, cx: &mut Context<'_>) -> Result<(), CallError> {
     if precondition == Precondition::Store && cx.node.is_removed() {
-        return Err(CallError::of(ErrorCode::NoLeader, "this node is no member of the cluster; ask another node"));
+        return Err(CallError::from_code(
+            ErrorCode::NoLeader,
+            "this node is no member of the cluster; ask another node",
+        ));
     }
     if precondition == Precondition::Store && cx.call.options.requires_leader {
-        return Err(CallError::of(ErrorCode::NoLeader, "this node knows no leader"));
+        return Err(CallError::from_code(ErrorCode::NoLeader, "this node knows no leader"));
     }
     if accepts_redirection(cx.call.options)
         && let Some(message) = cx.call.inbox.iter().next()
     {
-        cx.call.fingerprint = Fingerprint::of(message);
+        cx.call.fingerprint = Fingerprint::from_message(message);
     }
     Ok(())
 }
@@ -323,7 +326,7 @@ fn begin_revisions(precondition: Precondition, has_leader: bool, handler: Handle
     let is_readable = own_revision.is_some();
     if precondition == Precondition::Header && !has_leader {
         let unknown = "this node does not know its revision before it has caught up with a leader";
-        return if is_readable { handler(cx) } else { Err(CallError::of(ErrorCode::NoLeader, unknown)) };
+        return if is_readable { handler(cx) } else { Err(CallError::from_code(ErrorCode::NoLeader, unknown)) };
     }
     ask(Instruction::BeginRevisions.into(), move |answer, cx| match answer {
         Ok(Outcome::Routine(result)) => {
@@ -355,7 +358,7 @@ pub(crate) fn take_only_message(cx: &mut Context<'_>) -> Result<Bytes, CallError
     let message = cx.call.inbox.pop_front().ok_or_else(|| CallError::new(Code::Internal, "the call has no request"))?;
     if message.len() > REQUEST_BYTES_MAX {
         let cause = format!("the request has {} bytes, the limit is {REQUEST_BYTES_MAX}", message.len());
-        return Err(CallError::of(ErrorCode::TransactionTooLarge, cause));
+        return Err(CallError::from_code(ErrorCode::TransactionTooLarge, cause));
     }
     Ok(message)
 }

@@ -44,12 +44,15 @@ pub(crate) fn accepts_redirection(options: CallOptions) -> bool {
 
 /// Go's client recognizes an error by its message alone. So after its last attempt, it reports etcd's usual error.
 pub(crate) fn redirect_status() -> CallError {
-    CallError { code: Code::Canceled, ..CallError::of(ErrorCode::NoLeader, format!("nothing was done, and {CUT_OFF}")) }
+    CallError {
+        code: Code::Canceled,
+        ..CallError::from_code(ErrorCode::NoLeader, format!("nothing was done, and {CUT_OFF}"))
+    }
 }
 
 /// The status that sends a stream of keep-alives or watches to another member.
 pub(crate) fn stream_status(options: CallOptions) -> CallError {
-    make_resumable(CallError::of(ErrorCode::NoLeader, CUT_OFF), options)
+    make_resumable(CallError::from_code(ErrorCode::NoLeader, CUT_OFF), options)
 }
 
 /// Rewords a stream's error `no leader`, unless the client has asked for that error. jetcd and Go's client close their

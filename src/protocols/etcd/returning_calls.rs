@@ -31,7 +31,7 @@ const PURGE_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct Fingerprint(u32);
 
 impl Fingerprint {
-    pub fn of(message: &[u8]) -> Fingerprint {
+    pub fn from_message(message: &[u8]) -> Fingerprint {
         Fingerprint(crc32fast::hash(message))
     }
 }
@@ -101,7 +101,7 @@ mod tests {
     const HOLD: Duration = Duration::from_millis(70);
 
     fn read(message: &[u8], deadline: Option<Moment>) -> CallAttempt {
-        CallAttempt { method: Method::RANGE, fingerprint: Fingerprint::of(message), deadline, hold: HOLD }
+        CallAttempt { method: Method::RANGE, fingerprint: Fingerprint::from_message(message), deadline, hold: HOLD }
     }
 
     /// Whether any of 100 attempts at this `interval` counts as returning. `attempt` also gives the connection.

@@ -240,7 +240,7 @@ impl<R: SlicedRead> SliceRunner<R> {
         };
         if now.since(since) >= STATE_AWAITED_MAX.max(retry_time(cx.node)) {
             let cause = format!("this node lacks the data of revision {}; ask another node", self.needed);
-            return then(Err(CallError::of(ErrorCode::Timeout, cause)), cx);
+            return then(Err(CallError::from_code(ErrorCode::Timeout, cause)), cx);
         }
         wait(WakeOn::Pause, self.suspend(cx, then))
     }

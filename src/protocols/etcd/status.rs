@@ -45,7 +45,7 @@ impl CallError {
     }
 
     /// An error with one of etcd's own messages. `sentence` is the text after `etcdserver: `.
-    pub fn of_etcd(code: Code, sentence: &str) -> CallError {
+    pub fn with_etcd_sentence(code: Code, sentence: &str) -> CallError {
         CallError::new(code, format!("etcdserver: {sentence}"))
     }
 
@@ -59,7 +59,7 @@ impl CallError {
     }
 
     /// Builds an error with one of the node's error codes, and translates it into etcd's error.
-    pub fn of(code: ErrorCode, message: impl Into<String>) -> CallError {
+    pub fn from_code(code: ErrorCode, message: impl Into<String>) -> CallError {
         Error::new(code, message).into()
     }
 
@@ -80,7 +80,7 @@ impl CallError {
         CallError {
             cause: self.cause,
             cause_code: self.cause_code,
-            ..CallError::of_etcd(Code::Unauthenticated, "invalid auth token")
+            ..CallError::with_etcd_sentence(Code::Unauthenticated, "invalid auth token")
         }
     }
 
@@ -99,7 +99,7 @@ impl CallError {
     /// conclude that the write has failed, and repeat it.
     pub(crate) fn after_write(self) -> CallError {
         let cause = if self.cause.is_empty() { self.message } else { self.cause };
-        CallError::of(
+        CallError::from_code(
             ErrorCode::OutcomeUnknown,
             format!("the write was applied, but the rest of the call has failed: {cause}"),
         )
@@ -133,7 +133,7 @@ impl From<Error> for CallError {
             cause: format!("{}: {message}", code.as_str()),
             cause_code: Some(code),
             is_in_doubt: code == ErrorCode::OutcomeUnknown,
-            ..CallError::of_etcd(grpc_code, sentence)
+            ..CallError::with_etcd_sentence(grpc_code, sentence)
         }
     }
 }
@@ -141,7 +141,7 @@ impl From<Error> for CallError {
 impl From<RevisionError> for CallError {
     fn from(error: RevisionError) -> CallError {
         let is_future = matches!(error, RevisionError::Future { .. });
-        CallError::of(
+        CallError::from_code(
             if is_future { ErrorCode::RevisionFuture } else { ErrorCode::RevisionCompacted },
             error.to_string(),
         )

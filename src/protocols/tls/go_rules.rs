@@ -91,7 +91,7 @@ pub(super) struct Constraints {
 }
 
 impl Constraints {
-    pub fn of(certificate: &X509Certificate<'_>) -> Constraints {
+    pub fn from_certificate(certificate: &X509Certificate<'_>) -> Constraints {
         let basic = certificate.basic_constraints().ok().flatten().map(|extension| extension.value);
         let usage = certificate.key_usage().ok().flatten().map(|extension| extension.value);
         let purposes = certificate.extended_key_usage().ok().flatten().map(|extension| extension.value);

@@ -53,7 +53,7 @@ impl ListedSerials {
             let parsed = x509_parser::parse_x509_crl(&item.block.der);
             let (_, list) = parsed.map_err(|_| item.location.error("this list is malformed"))?;
             lists.push(SerialList {
-                issuer: AuthorityId::of_issuer(list.issuer(), list.extensions()),
+                issuer: AuthorityId::for_issuer(list.issuer(), list.extensions()),
                 serials: list.iter_revoked_certificates().map(|entry| magnitude(entry.raw_serial())).collect(),
             });
         }

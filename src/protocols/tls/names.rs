@@ -29,7 +29,7 @@ pub enum PeerName {
 
 impl PeerName {
     /// Each address is `HOST:PORT`.
-    pub fn of_addresses(addresses: &[&str]) -> PeerName {
+    pub fn from_addresses(addresses: &[&str]) -> PeerName {
         PeerName::Hosts(addresses.iter().map(|address| host_of(address).to_string()).collect())
     }
 

@@ -21,7 +21,7 @@ impl<S: Read + Write> PeerStream<S> {
     /// Verifies that the other side is the host of `address`. In TLS 1.3, only a read shows that it has accepted this side.
     pub fn connect(certificates: &Certificates, socket: S, address: &str) -> io::Result<PeerStream<S>> {
         let trust = certificates.reloaded_trust();
-        PeerStream::shake_hands(socket, trust.dial_peer(&PeerName::of_addresses(&[address]))?, trust)
+        PeerStream::shake_hands(socket, trust.dial_peer(&PeerName::from_addresses(&[address]))?, trust)
     }
 
     /// Verifies all but the host of the other side: see [`PeerStream::check_peer`].
@@ -34,7 +34,7 @@ impl<S: Read + Write> PeerStream<S> {
 
     /// Checks that the other side may speak as the member with these addresses, each `HOST:PORT`.
     pub fn check_peer(&self, addresses: &[&str]) -> io::Result<()> {
-        self.trust.check_peer(&self.session, Some(&PeerName::of_addresses(addresses)))
+        self.trust.check_peer(&self.session, Some(&PeerName::from_addresses(addresses)))
     }
 
     fn shake_hands(mut socket: S, mut session: TlsSession, trust: Arc<Trust>) -> io::Result<PeerStream<S>> {

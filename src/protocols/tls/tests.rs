@@ -193,7 +193,7 @@ fn the_first_message_shows_the_role_even_if_it_arrives_byte_by_byte() {
     let [ruled, own] = [authority.peer("a", peers()), authority.issue("b", &[])]
         .map(|files| Certificates::load(files).unwrap().trust());
     for (session, expected) in [
-        (ruled.dial_peer(&PeerName::of_addresses(&["127.0.0.1:1"])), ClaimedRole::Peer),
+        (ruled.dial_peer(&PeerName::from_addresses(&["127.0.0.1:1"])), ClaimedRole::Peer),
         (own.dial_peer(&PeerName::Node(raftkv_base::NodeId::new(1).unwrap())), ClaimedRole::Peer),
         (own.dial("a"), ClaimedRole::Client),
     ] {

@@ -36,7 +36,7 @@ pub(super) struct AuthorityId {
 }
 
 impl AuthorityId {
-    pub fn of_issuer(name: &X509Name<'_>, extensions: &[X509Extension<'_>]) -> AuthorityId {
+    pub fn for_issuer(name: &X509Name<'_>, extensions: &[X509Extension<'_>]) -> AuthorityId {
         let key_id = extensions.iter().find_map(|extension| match extension.parsed_extension() {
             ParsedExtension::AuthorityKeyIdentifier(id) => Some(id.key_identifier.as_ref()?.0.to_vec()),
             _ => None,
@@ -44,7 +44,7 @@ impl AuthorityId {
         AuthorityId { name: Name::new(name), key_id }
     }
 
-    fn of_subject(name: &X509Name<'_>, extensions: &[X509Extension<'_>]) -> AuthorityId {
+    fn for_subject(name: &X509Name<'_>, extensions: &[X509Extension<'_>]) -> AuthorityId {
         let key_id = extensions.iter().find_map(|extension| match extension.parsed_extension() {
             ParsedExtension::SubjectKeyIdentifier(id) => Some(id.0.to_vec()),
             _ => None,
@@ -121,14 +121,14 @@ impl Certificate {
         let (_, parsed) = x509_parser::parse_x509_certificate(der).ok()?;
         let validity = parsed.validity();
         Some(Certificate {
-            subject: AuthorityId::of_subject(parsed.subject(), parsed.extensions()),
-            issuer: AuthorityId::of_issuer(parsed.issuer(), parsed.extensions()),
+            subject: AuthorityId::for_subject(parsed.subject(), parsed.extensions()),
+            issuer: AuthorityId::for_issuer(parsed.issuer(), parsed.extensions()),
             signer: Signer { key: parsed.public_key().raw.to_vec(), name: Name::new(parsed.subject()) },
             serial: parsed.serial.clone(),
             serial_magnitude: magnitude(parsed.raw_serial()),
             lifetime: Lifetime::between(validity.not_before.timestamp(), validity.not_after.timestamp()),
             is_authority: parsed.is_ca() || parsed.version() == X509Version::V1,
-            constraints: Constraints::of(&parsed),
+            constraints: Constraints::from_certificate(&parsed),
             signed: Signed::parse(der)?,
         })
     }
@@ -155,7 +155,7 @@ impl RevocationList {
     pub fn parse(der: &[u8]) -> Option<RevocationList> {
         let (_, list) = x509_parser::parse_x509_crl(der).ok()?;
         Some(RevocationList {
-            issuer: AuthorityId::of_issuer(list.issuer(), list.extensions()),
+            issuer: AuthorityId::for_issuer(list.issuer(), list.extensions()),
             number: list.crl_number().cloned(),
             issued_s: list.last_update().timestamp(),
             revoked: list.iter_revoked_certificates().map(|entry| entry.serial().clone()).collect(),

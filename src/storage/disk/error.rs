@@ -82,7 +82,7 @@ impl Worded for NoSpaceForLog {
             "{}; a new log begins with a segment of {first}, and needs {further} free for each later one: make \
              room, give the node a directory on a larger file system, or choose smaller segments ({})",
             self.source,
-            names.of(NodeOption::SegmentMib)
+            names.name(NodeOption::SegmentMib)
         )
     }
 }

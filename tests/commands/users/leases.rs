@@ -16,7 +16,7 @@ fn root_lists_all_leases_over_several_pages_and_another_user_only_its_own() {
     assert_eq!(Shell::anonymous(&cluster).succeed("lease list"), "(empty)\n");
     let granted = Shell::anonymous(&cluster).run("client", &"LEASE GRANT 1h\n".repeat(2000));
     assert!(granted.status.success(), "{}", said(&granted));
-    let (root, shop) = (protect(&cluster), Shell::of(&cluster, "shop"));
+    let (root, shop) = (protect(&cluster), Shell::for_user(&cluster, "shop"));
     let own = shop.succeed("lease grant 2h").trim().to_string();
     shop.succeed(&format!("put --lease {own} cart 1"));
 

@@ -31,7 +31,7 @@ impl Shell {
         Shell { servers: cluster.addresses(), variables: Vec::new() }
     }
 
-    fn of(cluster: &Processes, user: &str) -> Shell {
+    fn for_user(cluster: &Processes, user: &str) -> Shell {
         Shell::anonymous(cluster).with("RAFTKV_USER", user).with("RAFTKV_PASSWORD", &password_of(user))
     }
 
@@ -79,7 +79,7 @@ fn said(output: &Output) -> String {
 
 /// Adds root, and shop with the home `shop/`. Turns authentication on, and returns root's shell.
 fn protect(cluster: &Processes) -> Shell {
-    let root = Shell::of(cluster, "root");
+    let root = Shell::for_user(cluster, "root");
     root.add_user("root --role root");
     root.add_user("shop --home shop/");
     root.succeed("auth enable");

@@ -22,16 +22,16 @@ fn adding_a_user_if_absent_leaves_an_existing_user_alone() {
     let root = protect(&cluster);
     root.fail("user add shop --no-password", 1, "has this name already");
     root.succeed("user add shop --no-password --if-absent");
-    Shell::of(&cluster, "shop").succeed("put a 1");
+    Shell::for_user(&cluster, "shop").succeed("put a 1");
     root.fail("user add ada --no-password --role missing --if-absent", 1, "role");
     root.add_user("ada --if-absent");
-    Shell::of(&cluster, "ada").succeed("user show");
+    Shell::for_user(&cluster, "ada").succeed("user show");
 }
 
 #[test]
 fn a_restore_keeps_users_roles_quotas_and_the_mode() {
     let mut cluster = Processes::start(1);
-    let (root, shop) = (protect(&cluster), Shell::of(&cluster, "shop"));
+    let (root, shop) = (protect(&cluster), Shell::for_user(&cluster, "shop"));
     root.add_user("nightly --role backup");
     for line in ["role add r", "role grant r read k", "quota set shop/ --keys 5", "user token add shop t"] {
         root.succeed(line);
@@ -39,7 +39,7 @@ fn a_restore_keeps_users_roles_quotas_and_the_mode() {
     shop.succeed("put a 1");
     let state = || ["user list", "role list", "quota list", "auth status"].map(|line| root.succeed(line));
     let (before, backup) = (state(), path(&cluster, "backup"));
-    Shell::of(&cluster, "nightly").succeed(&format!("backup {backup}"));
+    Shell::for_user(&cluster, "nightly").succeed(&format!("backup {backup}"));
     offline(&format!("verify {backup}"));
 
     cluster.stop(1);
@@ -65,10 +65,10 @@ fn a_missing_right_or_login_exits_as_a_refusal() {
         });
     };
     for line in ["scrub", "scrub --json", "snapshot", "slow", "status --latency", "transfer 1", "member remove 2"] {
-        await_refusal(Shell::of(&cluster, "shop"), line, &["shop"]);
+        await_refusal(Shell::for_user(&cluster, "shop"), line, &["shop"]);
         await_refusal(Shell::anonymous(&cluster), line, &["login", "log in"]);
     }
-    Shell::of(&cluster, "shop").fail("status --check --wait", 1, "needs the role monitor");
+    Shell::for_user(&cluster, "shop").fail("status --check --wait", 1, "needs the role monitor");
     Shell::anonymous(&cluster).fail("status --check --wait", 1, "login");
 }
 
@@ -79,7 +79,7 @@ fn a_new_node_waits_until_root_adds_it() {
     let new = cluster.add_joining(1);
     cluster.spawn(new);
     cluster.await_log(new, "raftkv member add", 1);
-    assert!(Shell::of(&cluster, "root").succeed("status").contains(&cluster.address(new)));
+    assert!(Shell::for_user(&cluster, "root").succeed("status").contains(&cluster.address(new)));
     root.succeed(&format!("member add {new}={}", cluster.address(new)));
     await_on(&cluster);
 
@@ -126,7 +126,7 @@ fn a_client_logs_in_over_tls_with_only_the_authority_or_by_its_certificate() {
     cluster.add_options(1, &["--certs", &format!("{certs}/node1"), "--tls-mode", "login"]);
     cluster.start_all();
 
-    let root = Shell::of(&cluster, "root").with("RAFTKV_CERTS", &public);
+    let root = Shell::for_user(&cluster, "root").with("RAFTKV_CERTS", &public);
     root.add_user("root --role root");
     root.succeed("user add Ada.L --home ada/ --no-password");
     root.succeed("auth enable");
@@ -135,7 +135,7 @@ fn a_client_logs_in_over_tls_with_only_the_authority_or_by_its_certificate() {
     assert_eq!(root.succeed("get ada/a"), "1\n");
     with_folder(&public).fail("get a", 1, "login_required");
     with_folder(&format!("{certs}/client")).fail("get a", 1, "login_required");
-    Shell::of(&cluster, "root").fail("get a", 1, "tls_required");
+    Shell::for_user(&cluster, "root").fail("get a", 1, "tls_required");
     assert!(offline(&format!("certs revoke {certs} Ada.L")).contains("Ada.L is revoked. Copy crl.pem to all nodes. "));
     assert!(offline(&format!("certs revoke {certs} node1")).contains("to all nodes and clients. "));
 }
@@ -151,13 +151,13 @@ fn root_sets_a_lost_password_at_a_node_with_a_rescue_password() {
     let operator =
         Shell { servers: vec![cluster.address(1)], variables: Vec::new() }.with("RAFTKV_NEW_PASSWORD", "new");
     operator.succeed(&format!("user password root --user root --password-file {rescue}"));
-    Shell::of(&cluster, "root").with("RAFTKV_PASSWORD", "new").succeed("user list");
+    Shell::for_user(&cluster, "root").with("RAFTKV_PASSWORD", "new").succeed("user list");
 }
 
 #[test]
 fn a_user_with_the_lowest_rate_gets_its_status_its_export_and_its_backup() {
     let cluster = Processes::start(1);
-    let (root, shop) = (protect(&cluster), Shell::of(&cluster, "shop"));
+    let (root, shop) = (protect(&cluster), Shell::for_user(&cluster, "shop"));
     root.add_user("nightly --role backup --role monitor --rate 1");
     shop.succeed("put a 1");
     root.succeed("user set shop --rate 1");
@@ -166,7 +166,7 @@ fn a_user_with_the_lowest_rate_gets_its_status_its_export_and_its_backup() {
             assert_eq!(shop.succeed("export"), "PUT a 1\n");
             assert!(shop.succeed("status").contains("leader"));
         });
-        let nightly = Shell::of(&cluster, "nightly");
+        let nightly = Shell::for_user(&cluster, "nightly");
         nightly.succeed(&format!("backup {}", path(&cluster, "backup")));
         assert!(nightly.succeed("status").contains("DISK FREE"));
     });

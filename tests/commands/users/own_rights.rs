@@ -12,7 +12,7 @@ fn add_ada(root: &Shell) {
 #[test]
 fn a_home_confines_exports_and_backups_in_each_mode() {
     let cluster = Processes::start(1);
-    let (root, shop) = (protect(&cluster), Shell::of(&cluster, "shop"));
+    let (root, shop) = (protect(&cluster), Shell::for_user(&cluster, "shop"));
     root.succeed("put other 1");
     shop.succeed("put cart 1");
     for mode in ["auth enable --trial", "auth disable"] {
@@ -28,7 +28,7 @@ fn a_command_that_works_is_no_refusal() {
     let audit = path(&cluster, "audit");
     cluster.add_options(1, &["--audit-log", &audit]);
     cluster.start_all();
-    let (root, ada) = (protect(&cluster), Shell::of(&cluster, "ada"));
+    let (root, ada) = (protect(&cluster), Shell::for_user(&cluster, "ada"));
     add_ada(&root);
     for mode in ["auth enable --trial", "auth enable"] {
         root.succeed(mode);

@@ -6,7 +6,7 @@ use crate::common::Processes;
 #[test]
 fn the_history_names_users_and_a_revert_stays_within_a_home_and_its_rights() {
     let cluster = Processes::start(1);
-    let (root, shop) = (protect(&cluster), Shell::of(&cluster, "shop"));
+    let (root, shop) = (protect(&cluster), Shell::for_user(&cluster, "shop"));
     let (plan, backup) = (path(&cluster, "plan"), path(&cluster, "backup"));
     shop.succeed("put cart full");
     root.succeed("put cart outside");
@@ -21,7 +21,7 @@ fn the_history_names_users_and_a_revert_stays_within_a_home_and_its_rights() {
     root.succeed("role add reader");
     root.succeed("role grant reader read --prefix shop/");
     root.add_user("reader --role reader");
-    let reader = Shell::of(&cluster, "reader");
+    let reader = Shell::for_user(&cluster, "reader");
     reader.fail("history cart", 1, "permission_denied");
     reader.fail("diff  --from 2", 1, "permission_denied");
     reader.fail(&format!("revert shop/ --to 2 --yes --plan {plan}"), 1, "permission_denied");

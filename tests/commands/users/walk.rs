@@ -7,8 +7,8 @@ use super::*;
 #[test]
 fn the_manual_takes_a_cluster_from_open_to_protected() {
     let cluster = Processes::start(3);
-    let (anonymous, root) = (Shell::anonymous(&cluster), Shell::of(&cluster, "root"));
-    let (ada, shop) = (Shell::of(&cluster, "ada"), Shell::of(&cluster, "shop"));
+    let (anonymous, root) = (Shell::anonymous(&cluster), Shell::for_user(&cluster, "root"));
+    let (ada, shop) = (Shell::for_user(&cluster, "ada"), Shell::for_user(&cluster, "shop"));
     assert!(anonymous.succeed("auth status").contains("is off"));
     anonymous.fail("auth enable", 1, "raftkv user add root --role root");
     anonymous.add_user("root --role root");

@@ -94,7 +94,7 @@ impl PurePort {
 
     /// Gives the node 256 MiB of memory, of which none is spare.
     pub fn make_small(&mut self) {
-        let shares = MemoryShares::of(Some(256 << 20));
+        let shares = MemoryShares::from_memory(Some(256 << 20));
         self.site.shared.memory.set_limit(256 << 20, 256 << 20);
         self.state.memory = PortMemory::unused(shares.port_buffers_bytes());
     }

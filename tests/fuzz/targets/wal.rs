@@ -46,7 +46,7 @@ fn entry(index: u64, term: u64, bytes: usize) -> Entry {
 
 fn members(index: u64, term: u64) -> Entry {
     let member = Member { id: NodeId::new(1).unwrap(), instance: None, address: "a:1".into() };
-    let members = Members::of(ClusterId(77), vec![member]);
+    let members = Members::new(ClusterId(77), vec![member]);
     Entry { kind: EntryKind::Members, data: members.encode(), ..entry(index, term, 0) }
 }
 

@@ -219,7 +219,7 @@ fn postgresql_fails_over_on_a_node_that_starts_like_the_etcd_of_debian() {
     ] {
         member.variable(name, value);
     }
-    let systemd = ServiceManager::of(&mut member);
+    let systemd = ServiceManager::from_member(&mut member);
     member.spawn_command(member.command());
     assert_eq!(systemd.next_notice(), "READY=1");
     let mut databases = ["a", "b"].map(|name| Database::start_with(name, json!({ "host": member.client_address() })));

@@ -29,7 +29,7 @@ pub struct ServiceManager {
 }
 
 impl ServiceManager {
-    pub fn of(member: &mut Member) -> ServiceManager {
+    pub fn from_member(member: &mut Member) -> ServiceManager {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("notify");
         member.variable("NOTIFY_SOCKET", path.to_str().unwrap());
@@ -76,7 +76,7 @@ fn the_notices_reach_an_abstract_socket_under_both_names_of_the_program() {
 #[test]
 fn a_member_is_ready_only_with_a_leader_and_then_serves_at_once() {
     let mut members = members(3);
-    let systemd = ServiceManager::of(&mut members[0]);
+    let systemd = ServiceManager::from_member(&mut members[0]);
     members.iter_mut().for_each(Member::spawn);
     assert_eq!(systemd.next_notice(), "READY=1");
     gateway(&members[0]).succeed(PUT);

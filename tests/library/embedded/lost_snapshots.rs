@@ -86,7 +86,7 @@ fn a_node_that_has_lost_the_members_never_stands_for_election() {
         let instance = Some(InstanceId(u128::from(number)));
         Member { id: id(number), instance, address: format!("node{number}").into() }
     };
-    let members = Members::of(ClusterId(7), (1..=3).map(member).collect());
+    let members = Members::new(ClusterId(7), (1..=3).map(member).collect());
     let config = Config {
         id: id(1),
         instance: InstanceId(1),

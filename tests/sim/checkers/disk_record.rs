@@ -26,7 +26,7 @@ pub struct FaultCounts {
 }
 
 impl FaultCounts {
-    fn of(disk: &MemoryDisk) -> FaultCounts {
+    fn from_disk(disk: &MemoryDisk) -> FaultCounts {
         let syncs = disk.faults(DiskFault::SyncError);
         FaultCounts {
             syncs,
@@ -105,7 +105,7 @@ impl DiskRecord {
 
     /// Returns the faults since the last call.
     pub fn on_step(&mut self, now: Time, disk: &MemoryDisk, step: DiskStep, newest: Newest) -> FaultCounts {
-        let counts = FaultCounts::of(disk);
+        let counts = FaultCounts::from_disk(disk);
         let new = counts.since(self.counts);
         if new.reads > 0 && self.may_fail_reads() {
             self.unreadable_until = Some(newest.index);

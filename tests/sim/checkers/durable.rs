@@ -90,7 +90,7 @@ impl Shadow {
     }
 
     /// The durable logs that the directory `instance` has or had.
-    fn of(&self, instance: InstanceId) -> impl Iterator<Item = &Vec<Term>> {
+    fn durable_logs(&self, instance: InstanceId) -> impl Iterator<Item = &Vec<Term>> {
         let current = self.instance.map(|instance| (instance, &self.durable));
         let former = self.former.iter().map(|(instance, durable)| (*instance, durable));
         current.into_iter().chain(former).filter(move |(known, _)| *known == instance).map(|(_, durable)| durable)
@@ -98,12 +98,12 @@ impl Shadow {
 
     /// Whether the entry is durable in the directory `instance`, or once was.
     fn holds(&self, instance: InstanceId, index: LogIndex, term: Term) -> bool {
-        self.of(instance).any(|durable| term_at(durable, index) == Some(term))
+        self.durable_logs(instance).any(|durable| term_at(durable, index) == Some(term))
     }
 
     /// Whether an entry of this term is durable in the directory `instance`, or once was.
     pub fn holds_term(&self, instance: InstanceId, term: Term) -> bool {
-        self.of(instance).any(|durable| durable.contains(&term))
+        self.durable_logs(instance).any(|durable| durable.contains(&term))
     }
 }
 

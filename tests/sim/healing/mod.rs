@@ -109,7 +109,7 @@ impl World {
 
     /// Leaves out the faults that are true of a whole cluster, too.
     fn lasting_faults<'a>(&self, findings: &'a Findings) -> Vec<&'a CheckFault> {
-        let is_expected = |fault: &CheckFault| match ProblemKind::of_code(&fault.problem.code) {
+        let is_expected = |fault: &CheckFault| match ProblemKind::from_code(&fault.problem.code) {
             Some(ProblemKind::Unreachable) => fault.node.is_some_and(|id| Some(slot_of(id)) == self.plan.unstarted),
             // A leader reports this until its term ends.
             Some(ProblemKind::WritesMayBeLost) => fault.node == findings.leader && self.availability.was_quorum_damaged,

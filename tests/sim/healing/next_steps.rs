@@ -45,7 +45,7 @@ impl World {
             return;
         }
         for fault in &findings.faults {
-            let Some((id, kind)) = fault.node.zip(ProblemKind::of_code(&fault.problem.code)) else { continue };
+            let Some((id, kind)) = fault.node.zip(ProblemKind::from_code(&fault.problem.code)) else { continue };
             let at = slot_of(id);
             if !self.healing.removing.contains(&at)
                 && let Some(step) = self.choose_step(at, kind)

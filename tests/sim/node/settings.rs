@@ -124,14 +124,14 @@ impl World {
         let are_peers_empty = voters.iter().all(|voter| self.runs_empty(voter.id));
         if node.joins || (are_peers_empty && self.plan.nodes > 1 && committed.is_some()) {
             return if knows_cluster {
-                Members::of(cluster, vec![own])
+                Members::new(cluster, vec![own])
             } else {
-                Members { learners: vec![own], ..Members::of(cluster, Vec::new()) }
+                Members { learners: vec![own], ..Members::new(cluster, Vec::new()) }
             };
         }
         voters.push(own);
         voters.sort_by_key(|member| member.id);
-        let mut members = Members::of(cluster, voters);
+        let mut members = Members::new(cluster, voters);
         if committed.is_none() && self.plan.named.iter().all(|is_named| *is_named) {
             members.profiles = (0..self.plan.founders()).map(|at| (self.nodes[at].id, self.profile_of(at))).collect();
         }

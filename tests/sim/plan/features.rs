@@ -63,19 +63,19 @@ impl Plan {
     fn draw_features(&self, random: &mut Random) -> Features {
         let drawn = Features::draw(random);
         match self.drill {
-            _ if self.load == Load::Users => Features::of(
+            _ if self.load == Load::Users => Features::new(
                 drawn.only(|feature| matches!(feature, MixedVersions | EtcdClients)).iter().chain([Users, Quotas]),
             ),
             _ if self.has_old_images => Features::default(),
             // Kubernetes' clusters keep their history as etcd does.
-            None if random.one_in(6) => Features::of(drawn.iter().chain([EtcdClients, EtcdCompaction])),
+            None if random.one_in(6) => Features::new(drawn.iter().chain([EtcdClients, EtcdCompaction])),
             None => drawn,
             Some(Drill::Laggard) => drawn.only(|feature| {
                 matches!(feature, Transactions | Routines | KeptLeases | Locks | Watches | EtcdClients)
             }),
             Some(Drill::LongEntry) => {
                 let others = drawn.only(|feature| matches!(feature, KeptLeases | Locks | Watches | Backups));
-                Features::of(others.iter().chain([Transactions, LargeDeletes]))
+                Features::new(others.iter().chain([Transactions, LargeDeletes]))
             }
             Some(_) => drawn.only(|feature| matches!(feature, Transactions | MixedVersions)),
         }

@@ -111,7 +111,7 @@ fn shared_state() -> Arc<SharedState> {
 fn net_config(shared: &Arc<SharedState>, limits: NetLimits) -> NetConfig {
     let (id, instance, address) = (NodeId::new(1).unwrap(), InstanceId(1), format!("{NODE_IP}:{OWN_PORT}"));
     let members =
-        Members::of(ClusterId(1), vec![Member { id, instance: Some(instance), address: address.clone().into() }]);
+        Members::new(ClusterId(1), vec![Member { id, instance: Some(instance), address: address.clone().into() }]);
     NetConfig {
         me: Me {
             id,

@@ -123,8 +123,8 @@ pub fn partitions(history: &History) -> Result<Vec<Partition>, Violation> {
     let counted: Vec<usize> = (0..history.records().len())
         .filter(|at| history.records()[*at].answer().is_some() || history.records()[*at].is_open_write())
         .collect();
-    let keys = Keys::of(counted.iter().map(|at| &history.records()[*at]));
-    let puts = Puts::of(counted.iter().map(|at| &history.records()[*at]));
+    let keys = Keys::from_records(counted.iter().map(|at| &history.records()[*at]));
+    let puts = Puts::from_records(counted.iter().map(|at| &history.records()[*at]));
     for at in &counted {
         glance(&history.records()[*at], &puts)?;
     }
@@ -147,7 +147,7 @@ pub fn partitions(history: &History) -> Result<Vec<Partition>, Violation> {
 struct Keys(Vec<Bytes>);
 
 impl Keys {
-    fn of<'a>(records: impl Iterator<Item = &'a Record>) -> Keys {
+    fn from_records<'a>(records: impl Iterator<Item = &'a Record>) -> Keys {
         let mut keys = BTreeSet::new();
         for record in records {
             match &record.operation {
@@ -210,7 +210,7 @@ struct Puts<'a> {
 }
 
 impl<'a> Puts<'a> {
-    fn of(records: impl Iterator<Item = &'a Record>) -> Puts<'a> {
+    fn from_records(records: impl Iterator<Item = &'a Record>) -> Puts<'a> {
         let mut puts = Puts { values: HashMap::new(), keys: HashMap::new() };
         for record in records {
             if let Operation::Put { key, value } = &record.operation {
@@ -259,7 +259,7 @@ fn glance(record: &Record, puts: &Puts<'_>) -> Result<(), Violation> {
 /// Builds one partition of `keys` from the records `members`.
 fn partition(history: &History, keys: Keys, mut members: Vec<usize>) -> Partition {
     members.sort_by_key(|at| history.records()[*at].invoked_ns);
-    let values = Values::of(members.iter().map(|at| &history.records()[*at]));
+    let values = Values::from_records(members.iter().map(|at| &history.records()[*at]));
     let (mut steps, mut open) = (Vec::new(), Vec::new());
     let (mut writes, mut reads) = (0, 0);
     for at in members {
@@ -320,7 +320,7 @@ struct Values<'a> {
 }
 
 impl<'a> Values<'a> {
-    fn of(records: impl Iterator<Item = &'a Record>) -> Values<'a> {
+    fn from_records(records: impl Iterator<Item = &'a Record>) -> Values<'a> {
         let mut values = Values { numbers: HashMap::new(), gets: vec![0; UNREAD + 1] };
         for record in records {
             if let (Operation::Get { key }, Some(Outcome::Value(Some(value)))) = (&record.operation, &record.outcome) {

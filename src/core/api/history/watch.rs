@@ -103,7 +103,7 @@ pub struct WatchPoll {
 impl WatchPoll {
     /// A poll that does not wait.
     #[doc(hidden)]
-    pub fn of(watch: Watch) -> WatchPoll {
+    pub fn from_watch(watch: Watch) -> WatchPoll {
         WatchPoll { watch, ..WatchPoll::default() }
     }
 

@@ -26,7 +26,7 @@ pub struct WatchCursor {
 
 impl WatchCursor {
     pub fn new(watch: Watch) -> WatchCursor {
-        WatchCursor { poll: WatchPoll::of(watch), waits: false }
+        WatchCursor { poll: WatchPoll::from_watch(watch), waits: false }
     }
 
     /// The next poll, which waits for `wait` at most.

@@ -409,7 +409,7 @@ mod tests {
             let request = testing::request(&mut Random::new(seed));
             let is_logged = matches!(request.describe().handling, Handling::Write | Handling::UnnumberedWrite);
             if is_logged && !matches!(request, Request::Run(_) | Request::Script(_)) {
-                let command = Command::of_write(request.clone());
+                let command = Command::from_write(request.clone());
                 assert_eq!(command.into_request(), request, "seed {seed}");
                 commands += 1;
             }

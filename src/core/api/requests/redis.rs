@@ -158,7 +158,7 @@ impl Cursor {
     const POSITION_UNIT: usize = 64;
     const POSITION_UNITS_MAX: usize = (1 << 21) - 1;
 
-    pub fn of(key: &[u8], position: usize) -> Cursor {
+    pub fn from_key(key: &[u8], position: usize) -> Cursor {
         let units = (position / Cursor::POSITION_UNIT).min(Cursor::POSITION_UNITS_MAX);
         Cursor((units as u64) << 32 | u64::from(Cursor::hash_of(key)))
     }

@@ -454,7 +454,7 @@ pub struct Routine {
 
 impl Routine {
     pub fn new(root: Instruction) -> Routine {
-        let demands = RoutineBounds::of(&root);
+        let demands = RoutineBounds::from_instruction(&root);
         Routine { root, demands }
     }
 

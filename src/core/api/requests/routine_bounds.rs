@@ -48,7 +48,7 @@ pub struct RoutineBounds {
 }
 
 impl RoutineBounds {
-    pub(crate) fn of(root: &Instruction) -> RoutineBounds {
+    pub(crate) fn from_instruction(root: &Instruction) -> RoutineBounds {
         let mut bounds = RoutineBounds::default();
         root.walk(0, &mut |instruction, depth| {
             bounds.add(instruction);

@@ -111,7 +111,7 @@ impl WriteRun {
         if !WriteRun::accepts(&request) {
             return Err(request);
         }
-        let command = Command::of_write(request);
+        let command = Command::from_write(request);
         if !self.take_capacity(command.cost_bytes(), command.keys_max(), command.version()) {
             return Err(command.into_request());
         }
@@ -256,7 +256,7 @@ mod tests {
     fn bytes_from_outside_can_hold_only_the_writes_of_clients() {
         let numbered = |sequence| Command { session: 1, sequence, ..delete("k") };
         let transaction = |action| Command::from(CommandKind::Transaction(Transaction::new().then(action).into()));
-        let routine = |instruction| Command::of_write(Request::from(instruction));
+        let routine = |instruction| Command::from_write(Request::from(instruction));
         assert_eq!(decoded(&[delete("k"), numbered(1)]).map(|run| run.len()), Some(2));
         for wrong in [
             delete(""),

@@ -78,7 +78,7 @@ pub enum SimpleExpected {
 
 impl SimpleExpected {
     #[inline]
-    pub fn of(expected: &Expected) -> Option<SimpleExpected> {
+    pub fn from_expected(expected: &Expected) -> Option<SimpleExpected> {
         Some(match *expected {
             Expected::Exists => SimpleExpected::Exists,
             Expected::Absent => SimpleExpected::Absent,
@@ -203,7 +203,7 @@ impl<'a> SimpleWrite<'a> {
             SimpleWrite::Delete { .. } => return Operation::Delete { key }.into(),
             SimpleWrite::PutIf { value, expected, .. } => {
                 let put = Action::Put { key, value: own(value) };
-                return Command::of_write(put.into_request(vec![expected.to_expected()]));
+                return Command::from_write(put.into_request(vec![expected.to_expected()]));
             }
             SimpleWrite::PutExpiring { value, ttl_ms, .. } => {
                 Instruction::Put { key, value: own(value), expiry: Expiry::AfterMs(ttl_ms) }

@@ -62,7 +62,7 @@ struct VoterSet {
 }
 
 impl VoterSet {
-    fn of(voters: Vec<NodeId>) -> VoterSet {
+    fn from_voters(voters: Vec<NodeId>) -> VoterSet {
         VoterSet { voters, replaced: Vec::new() }
     }
 }
@@ -80,7 +80,7 @@ pub struct MemberStates<'a> {
 
 impl<'a> MemberStates<'a> {
     /// `None`: no node has sent its status.
-    pub fn of(answers: &'a [NodeAnswer]) -> Option<MemberStates<'a>> {
+    pub fn from_answers(answers: &'a [NodeAnswer]) -> Option<MemberStates<'a>> {
         let (mut nodes, mut refusing) = (BTreeMap::new(), BTreeSet::new());
         for answer in answers {
             match answer {
@@ -96,7 +96,7 @@ impl<'a> MemberStates<'a> {
         let with_data = newest_first(&nodes);
         let voter_sets = match with_data.first() {
             Some(newest) => voter_sets_of(*newest, &nodes),
-            None => vec![VoterSet::of(members_listed_by(nodes.values().copied()))],
+            None => vec![VoterSet::from_voters(members_listed_by(nodes.values().copied()))],
         };
         let listed = with_data.first().map_or(Vec::new(), |newest| members_of(*newest, &nodes));
         (!nodes.is_empty()).then_some(MemberStates { nodes, refusing, with_data, voter_sets, listed })
@@ -201,10 +201,10 @@ impl<'a> MemberStates<'a> {
 fn voter_sets_of(newest: AnsweringNode<'_>, nodes: &BTreeMap<NodeId, AnsweringNode<'_>>) -> Vec<VoterSet> {
     let mut sets = match newest.facts {
         Some(facts) => vec![
-            VoterSet::of(facts.voters.clone()),
+            VoterSet::from_voters(facts.voters.clone()),
             VoterSet { voters: facts.outgoing_voters.clone(), replaced: facts.rejoining_voters.clone() },
         ],
-        None => vec![VoterSet::of(members_listed_by([newest]))],
+        None => vec![VoterSet::from_voters(members_listed_by([newest]))],
     };
     for id in sets.iter_mut().flat_map(|set| &mut set.voters) {
         *id = empty_node_in_place_of(*id, newest, nodes).unwrap_or(*id);

@@ -77,7 +77,7 @@ pub struct Survivor {
 impl NextStep {
     /// For a cluster without a leader. `None`: no node has sent its status.
     pub fn choose(answers: &[NodeAnswer]) -> Option<NextStep> {
-        let members = MemberStates::of(answers)?;
+        let members = MemberStates::from_answers(answers)?;
         if members.has_several_clusters() {
             return Some(NextStep::SeparateClusters);
         }

@@ -34,7 +34,7 @@ pub struct KnownMembers {
 
 impl Default for KnownMembers {
     fn default() -> KnownMembers {
-        let members = Arc::new(Members::of(ClusterId(0), Vec::new()));
+        let members = Arc::new(Members::new(ClusterId(0), Vec::new()));
         KnownMembers { members, index: LogIndex::ZERO, committed: LogIndex::ZERO }
     }
 }

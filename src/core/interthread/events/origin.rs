@@ -54,7 +54,7 @@ pub enum ReplyAddress {
 impl ReplyAddress {
     /// The address of a connection in a node with one event loop, or with none.
     #[inline]
-    pub const fn of(connection: ConnectionId) -> ReplyAddress {
+    pub const fn from_connection(connection: ConnectionId) -> ReplyAddress {
         ReplyAddress::Connection(LoopId::FIRST, connection)
     }
 
@@ -146,10 +146,10 @@ impl Requester {
 }
 
 impl Origin {
-    /// Like [`Origin::new`], with [`ReplyAddress::of`].
+    /// Like [`Origin::new`], with [`ReplyAddress::from_connection`].
     #[inline]
     pub fn single(connection: ConnectionId, sequence: u64) -> Origin {
-        Origin::new(ReplyAddress::of(connection), sequence)
+        Origin::new(ReplyAddress::from_connection(connection), sequence)
     }
 
     /// The origin of one request from an anonymous client.

@@ -31,17 +31,17 @@ impl KeysByExpiry {
 
     /// The keys with this `expiry`, from `start` on.
     pub fn with(&self, expiry: KeyExpiry, start: &[u8]) -> impl Iterator<Item = &Arc<ExpiringKey>> + use<'_> {
-        let start = ListedKey::of(Arc::new(ExpiringKey { expiry, key: start.into() }));
+        let start = ListedKey::from_key(Arc::new(ExpiringKey { expiry, key: start.into() }));
         let keys = if expiry.lease().is_some() { &self.with_lease } else { &self.with_deadline };
         keys.range(start..).map(|listed| &listed.expiring).take_while(move |expiring| expiring.expiry == expiry)
     }
 
     pub fn insert(&mut self, expiring: Arc<ExpiringKey>) {
-        self.set_for(expiring.expiry).insert(ListedKey::of(expiring));
+        self.set_for(expiring.expiry).insert(ListedKey::from_key(expiring));
     }
 
     pub fn remove(&mut self, expiring: Arc<ExpiringKey>) {
-        self.set_for(expiring.expiry).remove(&ListedKey::of(expiring));
+        self.set_for(expiring.expiry).remove(&ListedKey::from_key(expiring));
     }
 
     fn set_for(&mut self, expiry: KeyExpiry) -> &mut BTreeSet<ListedKey> {
@@ -50,7 +50,7 @@ impl KeysByExpiry {
 }
 
 impl ListedKey {
-    fn of(expiring: Arc<ExpiringKey>) -> ListedKey {
+    fn from_key(expiring: Arc<ExpiringKey>) -> ListedKey {
         let mut start = [0; size_of::<u128>()];
         let length = expiring.key.len().min(start.len());
         start[..length].copy_from_slice(&expiring.key[..length]);

@@ -233,7 +233,7 @@ impl Extension {
 }
 
 impl OrphanCleanup {
-    pub fn of(owner: UserId) -> OrphanCleanup {
+    pub fn new(owner: UserId) -> OrphanCleanup {
         OrphanCleanup { owner, after: LeaseId(0) }
     }
 

@@ -140,7 +140,7 @@ impl FrozenHistory {
 
     /// Lets [`FrozenHistory::next_block`] compress the plain tail. `current` has the records of the same state.
     pub(crate) fn compressing_tail(self, current: &Tree<Record>) -> FrozenHistory {
-        FrozenHistory { tail: PlainTail::of(&self.versions, current).map(Box::new), ..self }
+        FrozenHistory { tail: PlainTail::new(&self.versions, current).map(Box::new), ..self }
     }
 
     /// All versions were replaced after this revision.

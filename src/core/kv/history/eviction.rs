@@ -61,7 +61,7 @@ impl History {
     /// Like [`History::drop_trimmed`], but keeps the index of the versions, because `apply` asks it when a key was deleted.
     pub(super) fn drop_evicted(&mut self, count_max: usize) -> usize {
         let evicted = self.versions.iter_from(0).take(self.count_until(self.oldest).0.min(count_max));
-        self.lost_index.extend(evicted.filter_map(IndexEntry::of).collect(), self.trimmed);
+        self.lost_index.extend(evicted.filter_map(IndexEntry::from_version).collect(), self.trimmed);
         self.drop_trimmed(count_max)
     }
 

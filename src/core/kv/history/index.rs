@@ -51,13 +51,13 @@ impl VersionIndex {
             return;
         }
         if !self.latest.try_extend(revision, number) {
-            self.latest = SortedRun::of_one(revision, number);
+            self.latest = SortedRun::for_one(revision, number);
         }
         let entries_max = lowered!("applied_keys_max", ENTRIES_BEFORE_RUN) * (1 + self.runs.len() as u64);
         if number - self.latest.numbers.start < entries_max {
             self.by_key.entry(key.into()).or_default().push_back(revision);
         } else {
-            self.runs.push_back(SortedRun::of_one(revision, number));
+            self.runs.push_back(SortedRun::for_one(revision, number));
         }
     }
 
@@ -143,7 +143,7 @@ impl VersionIndex {
 }
 
 impl SortedRun {
-    fn of_one(revision: Revision, number: u64) -> SortedRun {
+    fn for_one(revision: Revision, number: u64) -> SortedRun {
         SortedRun { revision, numbers: number..number + 1 }
     }
 

@@ -38,7 +38,7 @@ pub(crate) struct IndexEntry<'a> {
 
 impl<'a> IndexEntry<'a> {
     /// `None`: the version is not indexed.
-    pub fn of(version: PastVersion<'a>) -> Option<IndexEntry<'a>> {
+    pub fn from_version(version: PastVersion<'a>) -> Option<IndexEntry<'a>> {
         let replacement = Some(version.replacement()).filter(|replacement| replacement.is_indexed)?;
         let record = if let StoredRecord::Shared(record) = version.record() { Some(record) } else { None };
         Some(IndexEntry { key: version.record().key(), revision: replacement.revision, record })

@@ -123,7 +123,7 @@ pub(super) struct Lineage {
 }
 
 impl Lineage {
-    pub fn of(record: &Record) -> Lineage {
+    pub fn from_record(record: &Record) -> Lineage {
         Lineage { create_revision: record.create_revision(), version: record.version() }
     }
 
@@ -246,7 +246,7 @@ impl History {
         let Replaced { record, hash, expiry } = old;
         // A transaction can raise a version by more than 1, or delete a key and create it again.
         let stretch = |lineage: Lineage| (lineage.create_revision, lineage.version / INDEX_STRIDE);
-        let is_indexed = successor.map(stretch) != Some(stretch(Lineage::of(record)));
+        let is_indexed = successor.map(stretch) != Some(stretch(Lineage::from_record(record)));
         let replacement = Replacement::new(revision, whole_seconds(time_ms), is_indexed, expiry);
         if let (None, Some(allowance)) = (successor, &mut self.delete_allowance) {
             allowance.on_deleted(record.key().len());

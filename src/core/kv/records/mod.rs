@@ -119,7 +119,7 @@ impl Records {
             *bytes -= record_bytes(key.len(), old_parts.value.len());
             work.add_bytes(old_parts.value.len());
             let old = Replaced { record, hash, expiry: old_expiry };
-            revisions.note_replacement(old, || Some(Lineage::of(record).next()), context);
+            revisions.note_replacement(old, || Some(Lineage::from_record(record).next()), context);
             maker.change(record, value, revisions.current());
             digest.add(record.parts());
             None

@@ -166,7 +166,7 @@ impl StoreBuilder {
         }
         store.revisions.finish_loaded_history(store.records.tree(), &store.context);
         for prefix in Vec::from_iter(store.access.quotas().prefixes().cloned()) {
-            store.begin_backlog(Backlog::Measurement(Measurement::of(prefix)));
+            store.begin_backlog(Backlog::Measurement(Measurement::new(prefix)));
         }
         store.settle();
         *self.store

@@ -307,8 +307,10 @@ impl Store {
         self.work.add_keys(self.access.rules().user_count());
         match follow_up {
             AccessFollowUp::None => {}
-            AccessFollowUp::MeasureQuota(prefix) => self.begin_backlog(Backlog::Measurement(Measurement::of(prefix))),
-            AccessFollowUp::RemoveLeases(owner) => self.begin_backlog(Backlog::OrphanCleanup(OrphanCleanup::of(owner))),
+            AccessFollowUp::MeasureQuota(prefix) => self.begin_backlog(Backlog::Measurement(Measurement::new(prefix))),
+            AccessFollowUp::RemoveLeases(owner) => {
+                self.begin_backlog(Backlog::OrphanCleanup(OrphanCleanup::new(owner)))
+            }
         }
         InstructionResult::Done
     }

@@ -26,7 +26,7 @@ impl Store {
         let history = self.revisions.history().map(History::digest).unwrap_or_default();
         let for_etcd = self.retention.digest().plus(self.urls.digest()).plus(self.expiries.states_digest());
         let others = self.sessions.digest().plus(self.counters().digest()).plus(self.expiries.digest());
-        history.plus(others).plus(for_etcd).plus(Digest::of_access(self.access.rules())).plus(self.staged.digest())
+        history.plus(others).plus(for_etcd).plus(Digest::from_access(self.access.rules())).plus(self.staged.digest())
     }
 
     /// The last items of the auxiliary state, which need [`ETCD_LEVEL`] or more.

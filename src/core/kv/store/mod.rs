@@ -79,7 +79,7 @@ impl Store {
     /// A read-only view of the current state.
     #[inline]
     pub fn view(&self) -> View<'_> {
-        View::of(self)
+        View::new(self)
     }
 
     /// Once this call is inlined, the writer costs nothing, because its references are offsets into the store.

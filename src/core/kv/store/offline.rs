@@ -75,7 +75,7 @@ mod tests {
 
     fn put_if(conditions: Vec<RoutineCondition>, key: &'static str) -> LoggedCommand<'static> {
         let put = Instruction::Put { key: key.into(), value: "v".into(), expiry: Expiry::Never };
-        Command::of_write(Request::from(Instruction::when(conditions, vec![put]))).into()
+        Command::from_write(Request::from(Instruction::when(conditions, vec![put]))).into()
     }
 
     #[test]

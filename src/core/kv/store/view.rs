@@ -66,7 +66,7 @@ pub struct View<'a> {
 /// Other modules of this crate read the components through these methods.
 impl<'a> View<'a> {
     #[inline]
-    pub(super) fn of(store: &'a Store) -> View<'a> {
+    pub(super) fn new(store: &'a Store) -> View<'a> {
         View { store }
     }
 

@@ -146,7 +146,7 @@ fn a_reader_compares_one_revision_while_writes_go_on() {
     let at = store.view().revision();
     let conditions = vec![is_unchanged(), each("k/", Comparison::Equal, Attribute::Value("v".into()))];
     let routine = Arc::new(Routine::new(Instruction::when(conditions, Vec::new())));
-    let mut comparisons = SlicedComparisons::of(Arc::clone(&routine));
+    let mut comparisons = SlicedComparisons::new(Arc::clone(&routine));
     let decided = loop {
         if let Some(decided) = comparisons.advance(store.view(), at, &mut 0).unwrap() {
             break decided;
@@ -157,6 +157,6 @@ fn a_reader_compares_one_revision_while_writes_go_on() {
     assert!(store.view().read_routine(&decided, 0, None).unwrap().returned.has_held());
 
     store.apply(&CommandKind::Trim { oldest: at.next() }.into());
-    let too_late = SlicedComparisons::of(routine).advance(store.view(), at, &mut 0);
+    let too_late = SlicedComparisons::new(routine).advance(store.view(), at, &mut 0);
     assert!(matches!(too_late, Err(RoutineError::Revision(_))), "{too_late:?}");
 }

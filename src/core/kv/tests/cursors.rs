@@ -96,5 +96,5 @@ fn a_cursor_tells_nothing_about_the_keys_outside_its_range() {
 /// A logged scan depends on this number, and so does a scan during an upgrade.
 #[test]
 fn a_cursor_keeps_its_number() {
-    assert_eq!(Cursor::of(b"a", 130), Cursor(0x2_e40c_292c));
+    assert_eq!(Cursor::from_key(b"a", 130), Cursor(0x2_e40c_292c));
 }

@@ -159,7 +159,8 @@ fn a_watch_of_a_few_keys_skips_the_other_keys_of_a_large_delete() {
     let mut store = emptied(PEER_PROTOCOL_LEVEL);
     let deleted_at = store.view().revision();
     store.apply(&put(key(15_001).to_vec(), "again"));
-    let poll = WatchPoll::of(Watch::range(KeyRange::between(key(15_000), key(15_002))).from_revision(deleted_at));
+    let poll =
+        WatchPoll::from_watch(Watch::range(KeyRange::between(key(15_000), key(15_002))).from_revision(deleted_at));
     let mut visits = 0;
     let page = store.view().changes(&poll, &mut visits).unwrap();
     let changes = Vec::from_iter(page.changes.into_iter().map(|change| (change.revision, change.key)));

@@ -25,7 +25,7 @@ fn store_with_kept_lease(level: u32) -> (Store, LeaseId) {
 
 fn perform_at(store: &mut Store, time_ms: u64, instruction: Instruction) {
     store.on_time(time_ms);
-    let result = store.apply(&Command::of_write(instruction.into()));
+    let result = store.apply(&Command::from_write(instruction.into()));
     assert!(matches!(result, CommandResult::Routine(Ok(_))), "{result:?}");
     *store = reloaded(store);
 }

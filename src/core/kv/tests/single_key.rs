@@ -89,10 +89,10 @@ fn a_transaction_of_puts_and_deletes_has_the_same_effect_as_on_a_draft() {
         let lifetime = Lifetime::Ttl(std::time::Duration::from_millis(30));
         transaction.otherwise.push(Action::put_expiring(key.to_vec(), "v", lifetime));
         // With two commands, the store has a path to the first key of each.
-        let commands = [Command::of_write(transaction.clone().into()), doing([])].map(LoggedCommand::from);
+        let commands = [Command::from_write(transaction.clone().into()), doing([])].map(LoggedCommand::from);
         let mut results = Vec::new();
         quick.apply_all(&commands, Some(&mut results));
-        let mut expected = drafted.apply(&Command::of_write(transaction.then(Action::get("absent")).into()));
+        let mut expected = drafted.apply(&Command::from_write(transaction.then(Action::get("absent")).into()));
         if let CommandResult::Transaction(transaction) = &mut expected
             && transaction.is_committed()
         {

@@ -189,7 +189,7 @@ impl<R: Keyed + Clone> Tree<R> {
     pub fn upsert(&mut self, key: &[u8], write: impl FnOnce(Option<&mut R>) -> Option<R>) {
         if let Some(Split { separator, right }) = TreeNode::upsert(&mut self.root, key, write) {
             let children = vec![Arc::clone(&self.root), right];
-            self.root = Arc::new(TreeNode::Inner(InnerNode::new(Keys::of(separator), children)));
+            self.root = Arc::new(TreeNode::Inner(InnerNode::new(Keys::from_key(separator), children)));
         }
     }
 

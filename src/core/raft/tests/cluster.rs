@@ -214,7 +214,7 @@ impl Cluster {
     /// The nodes that form the cluster.
     fn bootstrap(&self, known: bool) -> Members {
         let founder = |number: u32| member(id(number), known.then_some(InstanceId(u128::from(number))));
-        Members::of(ClusterId(7), (1..=self.founders).map(founder).collect())
+        Members::new(ClusterId(7), (1..=self.founders).map(founder).collect())
     }
 
     /// Starts `node` with an empty directory, so that it can join this cluster. Its id may have been that of another node.
@@ -258,7 +258,7 @@ impl Cluster {
 
     pub fn start(&mut self, node: NodeId) {
         let bootstrap = match self.nodes[&node].joins {
-            true => Members { learners: vec![member(node, None)], ..Members::of(ClusterId(0), Vec::new()) },
+            true => Members { learners: vec![member(node, None)], ..Members::new(ClusterId(0), Vec::new()) },
             false => self.bootstrap(false),
         };
         let settings = &self.settings;

@@ -55,7 +55,7 @@ fn wanted(cluster: &Cluster, node: NodeId, args: &mut ArgumentConsumer<'_>) -> A
     let voters = voters.map_or_else(|| Ok(known.voters.clone()), &set)?;
     let mut learners = learners.map_or_else(|| Ok(known.learners.clone()), &set)?;
     learners.retain(|learner| voters.iter().all(|voter| voter.id != learner.id));
-    Ok(Members { learners, ..Members::of(known.cluster, voters) })
+    Ok(Members { learners, ..Members::new(known.cluster, voters) })
 }
 
 /// A new member gets the directory that the node has now. `4?` leaves it open.

@@ -204,7 +204,9 @@ mod tests {
     fn only_a_write_in_doubt_forbids_the_retries_of_grpc() {
         for code in ErrorCode::ALL {
             let mut forbids = false;
-            with_whole_response("200", &Err(CallError::of(*code, "")), |headers| forbids = headers.contains(&NO_RETRY));
+            with_whole_response("200", &Err(CallError::from_code(*code, "")), |headers| {
+                forbids = headers.contains(&NO_RETRY)
+            });
             assert_eq!(forbids, *code == ErrorCode::OutcomeUnknown, "{code:?}");
         }
     }

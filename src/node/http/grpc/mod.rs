@@ -122,7 +122,8 @@ impl GrpcStream {
     /// The node is about to stop, or has been removed. Ends a call that would otherwise stay open for ever.
     pub fn on_drain(&mut self, node: &mut EtcdNode<'_, '_>) {
         if matches!(self.shape, CallShape::Watch | CallShape::Subscription | CallShape::Dialogue) {
-            self.call.fail(node, CallError::of(ErrorCode::ShuttingDown, "this node is stopping; ask another one"));
+            self.call
+                .fail(node, CallError::from_code(ErrorCode::ShuttingDown, "this node is stopping; ask another one"));
         } else if node.context.port.is_draining {
             self.call.on_drain(node);
         }
@@ -190,7 +191,7 @@ impl GrpcStream {
         node.site.rules.check_grpc()?;
         self.meter = Some(CallMeter::start(self.call.method(), node.context));
         if node.context.port.lacks_certificate && (self.needs_certificate || node.site.rules.has_strict_probes) {
-            return Err(CallError::of(ErrorCode::TlsRequired, TLS_REQUIRED));
+            return Err(CallError::from_code(ErrorCode::TlsRequired, TLS_REQUIRED));
         }
         if node.context.port.lacks_memory && !(self.is_range() && self.inbound.holds_only(HEALTH_CHECK_MESSAGE)) {
             admit_without_memory(self.call.method(), node.site)?;

@@ -174,7 +174,7 @@ impl Http2Connection {
             awaiting_increment: self.streams.uploads.awaiting_increment,
             is_taking_turns: std::mem::take(&mut self.streams.has_sent) && has_queue,
             needs_answer_memory: has_waiting_answers && !memory.has_memory_for(AnswerKind::Read),
-            watcher: StalledClient::of_watcher(memory, context.shared().memory.has_short_history()),
+            watcher: StalledClient::for_watcher(memory, context.shared().memory.has_short_history()),
         };
         self.streams.with_each_stream(|id, stream| {
             stream.responder.on_sweep(&mut EtcdNode::for_stream(id, &self.site, context, &mut self.known_users));

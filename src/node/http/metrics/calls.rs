@@ -73,7 +73,7 @@ impl MethodTotals {
     /// `name` is a service of etcd with a method, such as `KV/Range`.
     pub fn named(name: &str, site: &Site) -> MethodTotals {
         let method = Method::at(format!("/etcdserverpb.{name}").as_bytes()).expect("the table has the method");
-        MethodTotals::of(method, site)
+        MethodTotals::new(method, site)
     }
 
     pub fn succeeded(&self) -> u64 {
@@ -84,7 +84,7 @@ impl MethodTotals {
         self.started.saturating_sub(self.handled.iter().sum())
     }
 
-    fn of(method: Method, site: &Site) -> MethodTotals {
+    fn new(method: Method, site: &Site) -> MethodTotals {
         let loops = site.counters.iter().flat_map(|first| first.loops());
         let loops: Vec<&MethodCounters> = loops.map(|counters| &counters.calls.methods[method.index()]).collect();
         // Dashboards subtract the ends from the starts, so the ends are read first.
@@ -125,7 +125,7 @@ fn labels_of(method: Method) -> String {
 }
 
 pub fn text(site: &Site) -> String {
-    let methods: Vec<MethodTotals> = Method::all().map(|method| MethodTotals::of(method, site)).collect();
+    let methods: Vec<MethodTotals> = Method::all().map(|method| MethodTotals::new(method, site)).collect();
     let mut out = Exposition::new("grpc_server_");
     let started = methods.iter().map(|method| (method.labels.clone(), method.started));
     out.family("started_total", "Calls that have begun.", started);

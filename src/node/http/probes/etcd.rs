@@ -85,7 +85,7 @@ fn excludes(query: &str, name: &str) -> bool {
 /// A strict probe shows etcd's sentence in place of an error's code.
 fn describe(failure: &str, site: &Site) -> String {
     let code = ErrorCode::ALL.iter().find(|code| site.rules.has_strict_probes && code.as_str() == failure);
-    code.map_or_else(|| failure.to_string(), |code| CallError::of(*code, failure).message)
+    code.map_or_else(|| failure.to_string(), |code| CallError::from_code(*code, failure).message)
 }
 
 /// Scripts compare the whole body with etcd's.

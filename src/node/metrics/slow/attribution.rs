@@ -212,7 +212,7 @@ impl<'a> Analysis<'a> {
 
     /// The leader's large entries as a candidate, and whether their size can explain the time that they took.
     fn large_entries(&self) -> (Candidate, bool) {
-        let large: Vec<&Incident> = self.of(self.leader, IncidentKind::LargeEntry).collect();
+        let large: Vec<&Incident> = self.incidents(self.leader, IncidentKind::LargeEntry).collect();
         let bytes = large.iter().fold(0, |sum: u64, entry| sum.saturating_add(entry.figure));
         let own_bytes = u64::from(self.timing.summary.bytes);
         let candidate = if own_bytes >= LARGE_BYTES as u64 && large.len() == 1 {
@@ -227,8 +227,10 @@ impl<'a> Analysis<'a> {
     /// A node that works beside a large entry works on it, however slow its processor is.
     fn assign_to_work_on(&mut self, large: Candidate) {
         let nodes = self.commits.iter().map(|(node, _)| *node).chain([self.leader]);
-        let work: Vec<Interval> =
-            nodes.flat_map(|node| self.of(node, IncidentKind::Backlog)).map(|work| (work.from, work.to)).collect();
+        let work: Vec<Interval> = nodes
+            .flat_map(|node| self.incidents(node, IncidentKind::Backlog))
+            .map(|work| (work.from, work.to))
+            .collect();
         for interval in work {
             self.assign(large, self.leader, IncidentKind::LargeEntry, interval);
         }
@@ -247,7 +249,7 @@ impl<'a> Analysis<'a> {
             }
         }
         // A leader that hands over holds the forwarded requests, and reports no incident.
-        let has_changed_leader = self.of(id, IncidentKind::Election).next().is_some();
+        let has_changed_leader = self.incidents(id, IncidentKind::Election).next().is_some();
         if leader != id && reports(leader) && !has_changed_leader {
             self.explain(Candidate::Link { from: id }, leader, (self.timing.handed_on, self.timing.ready));
         }
@@ -262,7 +264,7 @@ impl<'a> Analysis<'a> {
 
     /// Gives `candidate` the unexplained time that the incidents of `node` cover `within` an interval.
     fn assign(&mut self, candidate: Candidate, node: NodeId, kind: IncidentKind, within: Interval) {
-        let covered = self.of(node, kind).filter_map(|incident| overlap(within, (incident.from, incident.to)));
+        let covered = self.incidents(node, kind).filter_map(|incident| overlap(within, (incident.from, incident.to)));
         for interval in covered.collect::<Vec<_>>() {
             self.explain(candidate, node, interval);
         }
@@ -276,7 +278,7 @@ impl<'a> Analysis<'a> {
         }
     }
 
-    fn of(&self, node: NodeId, kind: IncidentKind) -> impl Iterator<Item = &Incident> {
+    fn incidents(&self, node: NodeId, kind: IncidentKind) -> impl Iterator<Item = &Incident> {
         let found = self.incidents.iter().filter(move |(of, incident)| (*of, incident.kind) == (node, kind));
         found.map(|(_, incident)| incident)
     }
@@ -284,11 +286,12 @@ impl<'a> Analysis<'a> {
     /// The time of the request that these incidents cover, whatever else explains it.
     fn covered(&self, node: NodeId, kind: IncidentKind) -> Duration {
         let mut rest = vec![self.whole];
-        self.of(node, kind).map(|incident| take(&mut rest, (incident.from, incident.to))).sum()
+        self.incidents(node, kind).map(|incident| take(&mut rest, (incident.from, incident.to))).sum()
     }
 
     fn throttled(&self, node: NodeId) -> Duration {
-        let nanos = self.of(node, IncidentKind::Throttled).fold(0, |sum: u64, stop| sum.saturating_add(stop.figure));
+        let nanos =
+            self.incidents(node, IncidentKind::Throttled).fold(0, |sum: u64, stop| sum.saturating_add(stop.figure));
         Duration::from_nanos(nanos)
     }
 
@@ -357,7 +360,8 @@ impl<'a> Analysis<'a> {
         if let Some(&(node, waited)) = self.commits.iter().max_by_key(|(_, (from, to))| to.since(*from)) {
             timeline.majority_by = Some(node);
             timeline.spans.push(span(self.leader, SpanKind::AppendToCommit, waited));
-            let fsyncs = self.of(node, IncidentKind::Fsync).filter_map(|fsync| overlap(waited, (fsync.from, fsync.to)));
+            let fsyncs =
+                self.incidents(node, IncidentKind::Fsync).filter_map(|fsync| overlap(waited, (fsync.from, fsync.to)));
             let longest = fsyncs.max_by_key(|(from, to)| to.since(*from));
             timeline.spans.extend(longest.map(|fsync| span(node, SpanKind::Fsync, fsync)));
         }

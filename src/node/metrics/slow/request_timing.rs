@@ -25,7 +25,7 @@ impl RequestSummary {
 
     /// `None`: the request waits on purpose, or is no request for data.
     #[inline]
-    pub fn of(request: &Request) -> Option<RequestSummary> {
+    pub fn from_request(request: &Request) -> Option<RequestSummary> {
         let description = request.describe();
         let is_write = match description.handling {
             Handling::Write | Handling::UnnumberedWrite => true,

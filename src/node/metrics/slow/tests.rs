@@ -24,7 +24,7 @@ fn put(key: &str) -> Request {
 }
 
 fn write() -> RequestTiming {
-    let summary = RequestSummary::of(&put("k")).unwrap();
+    let summary = RequestSummary::from_request(&put("k")).unwrap();
     let arrived = RequestTiming::new(summary, "127.0.0.1:9".parse().unwrap(), Caller::ANONYMOUS, Moment(1000 * MS));
     RequestTiming { ready: Moment(1099 * MS), ended: Moment(1100 * MS), leader: Some(node(1)), ..arrived }
 }
@@ -142,7 +142,8 @@ fn a_large_entry_explains_only_the_time_that_its_size_can_take() {
 
 #[test]
 fn a_summary_has_the_first_key_and_leaves_out_requests_that_wait_on_purpose() {
-    let said = |request: Request| RequestSummary::of(&request).map(|it| (it.command, it.key().map(<[u8]>::to_vec)));
+    let said =
+        |request: Request| RequestSummary::from_request(&request).map(|it| (it.command, it.key().map(<[u8]>::to_vec)));
     let mut run = WriteRun::default();
     ["first", "second"].into_iter().for_each(|key| run.push(put(key)).unwrap());
     assert_eq!(said(Request::Run(run.into())), Some(("put", Some(b"first".to_vec()))));
@@ -152,7 +153,7 @@ fn a_summary_has_the_first_key_and_leaves_out_requests_that_wait_on_purpose() {
     for waiting in [poll, Request::Transfer { to: None }, Request::Image { prefix: "".into() }] {
         assert_eq!(said(waiting), None);
     }
-    let long = RequestSummary::of(&put(&"k".repeat(SLOW_KEY_BYTES_MAX + 1))).unwrap();
+    let long = RequestSummary::from_request(&put(&"k".repeat(SLOW_KEY_BYTES_MAX + 1))).unwrap();
     assert_eq!((long.key().unwrap().len(), long.is_key_cut()), (SLOW_KEY_BYTES_MAX, true));
 }
 

@@ -123,7 +123,7 @@ fn ordered_activity(client: &OrderedClient, last_input: Option<&[u8]>) -> Option
     } else if pipeline.protocol.is_watching() || client.waiting_poll().is_some() {
         Some("watch")
     } else {
-        pipeline.requests.oldest_undispatched().and_then(RequestSummary::of).map(|summary| summary.command)
+        pipeline.requests.oldest_undispatched().and_then(RequestSummary::from_request).map(|summary| summary.command)
     };
     Some(ClientActivity { protocol: pipeline.protocol.name()?, request })
 }

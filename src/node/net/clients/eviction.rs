@@ -125,7 +125,7 @@ impl Clients {
         };
         let has_waiting_answers = std::mem::replace(&mut self.eviction.waits, waits) != waits;
         let has_short_history = self.dispatcher.shared().memory.has_short_history();
-        let watcher = StalledClient::of_watcher(&table.backpressure.ledger.port, has_short_history);
+        let watcher = StalledClient::for_watcher(&table.backpressure.ledger.port, has_short_history);
         let in_buffers = |client: &OpenConnection| {
             stalled_sweeps(client, client.memory.counted.answer_bytes > 0 || !client.shared_output.is_empty(), watcher)
         };

@@ -82,8 +82,8 @@ pub struct UnreadAnswer {
 }
 
 impl UnreadAnswer {
-    pub fn of(request: &Request, caller: Caller) -> Option<UnreadAnswer> {
-        RequestSummary::of(request).map(|summary| UnreadAnswer { summary, caller, blocked: None })
+    pub fn new(request: &Request, caller: Caller) -> Option<UnreadAnswer> {
+        RequestSummary::from_request(request).map(|summary| UnreadAnswer { summary, caller, blocked: None })
     }
 
     pub(super) fn command(&self) -> &'static str {
@@ -105,7 +105,7 @@ impl InFlightRequests {
     #[inline]
     pub fn add(&mut self, handoff: &Handoff<'_>) -> InFlightId {
         let &Handoff { request, origin, client, source, began, queued_at, handed_on, is_traced } = handoff;
-        let summary = RequestSummary::of(request);
+        let summary = RequestSummary::from_request(request);
         let Some(stages) = self.stages.as_ref().filter(|_| summary.is_some() || is_traced) else {
             return InFlightId::NONE;
         };

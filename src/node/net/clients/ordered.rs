@@ -70,7 +70,7 @@ enum Acceptance {
 
 impl Acceptance {
     #[inline]
-    fn of(connection: &OpenConnection) -> Acceptance {
+    fn from_connection(connection: &OpenConnection) -> Acceptance {
         if connection.transport.lacks_certificate() {
             Acceptance::LacksCertificate
         } else if connection.reserve_deadline.is_some() {
@@ -131,7 +131,7 @@ impl OrderedPort {
         budget: &mut TurnBudget,
         now: Instant,
     ) -> Result<RemainingWork, Interruption> {
-        let acceptance = Acceptance::of(connection);
+        let acceptance = Acceptance::from_connection(connection);
         let ConnectionRole::Ordered(client) = &mut connection.role else { return Ok(RemainingWork::Nothing) };
         dispatcher.refresh_user(client, || connection.transport.certificate_name());
         if acceptance == Acceptance::Accepted && client.pipeline.may_have_simple_gets() {
@@ -221,7 +221,7 @@ impl OrderedPort {
         let caller = client.pipeline.caller();
         let mut on_read = |request: &Request| {
             if unread.is_none() {
-                *unread = UnreadAnswer::of(request, caller);
+                *unread = UnreadAnswer::new(request, caller);
             }
         };
         let mut remaining = RemainingWork::Nothing;
@@ -251,7 +251,7 @@ impl OrderedPort {
         connection: &mut OpenConnection,
         dispatcher: &mut Dispatcher,
     ) -> Result<(), Interruption> {
-        let acceptance = Acceptance::of(connection);
+        let acceptance = Acceptance::from_connection(connection);
         let ConnectionRole::Ordered(client) = &mut connection.role else { return Ok(()) };
         // During the detection, the other side may still be a peer, which must not be refused here.
         if client.pipeline.protocol.detection().is_some() {

@@ -71,7 +71,7 @@ impl WorkQueues {
     }
 
     #[inline]
-    pub fn of(&mut self, connection: &OpenConnection) -> &mut WorkQueue {
+    pub fn for_connection(&mut self, connection: &OpenConnection) -> &mut WorkQueue {
         self.get_mut(if connection.is_peer() { QueueKind::Peers } else { QueueKind::Clients })
     }
 }
@@ -82,7 +82,7 @@ impl ConnectionTable {
         if let Some(connection) = self.slots.get_mut(id)
             && !std::mem::replace(&mut connection.is_on_ready_list, true)
         {
-            self.queues.of(connection).ready.push_back(id);
+            self.queues.for_connection(connection).ready.push_back(id);
         }
     }
 
@@ -92,7 +92,7 @@ impl ConnectionTable {
         if let Some(connection) = self.slots.get_mut(id)
             && !std::mem::replace(&mut connection.is_on_write_list, true)
         {
-            self.queues.of(connection).to_write.push_back(id);
+            self.queues.for_connection(connection).to_write.push_back(id);
         }
     }
 
@@ -119,7 +119,7 @@ impl ConnectionTable {
         let connection = self.slots.get_mut(id)?;
         connection.is_on_ready_list = false;
         if !std::mem::replace(&mut connection.is_on_write_list, true) {
-            self.queues.of(connection).to_write.push_back(id);
+            self.queues.for_connection(connection).to_write.push_back(id);
         }
         Some(id)
     }

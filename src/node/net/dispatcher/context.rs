@@ -186,7 +186,7 @@ impl<'a> RequestContext<'a> {
         self.note_caller(caller);
         if let Some(reply) = self.dispatcher.read_by_lease(caller, &request, self.clock) {
             if is_large(&reply) {
-                self.unread = UnreadAnswer::of(&request, caller).map(Box::new);
+                self.unread = UnreadAnswer::new(&request, caller).map(Box::new);
             }
             return Some(reply.result);
         }

@@ -34,7 +34,7 @@ impl Outgoing {
     #[inline]
     pub fn pass_on(self, clock: impl FnOnce() -> Moment, watches: &mut WatchEngine, consensus: &mut dyn Deliver) {
         match self {
-            Outgoing::Event { event, .. } => match WatchRoute::of(event) {
+            Outgoing::Event { event, .. } => match WatchRoute::from_event(event) {
                 WatchRoute::Engine(origin, request) => watches.on_request(clock(), origin, request, consensus),
                 WatchRoute::Consensus(event) => consensus.deliver(event),
             },

@@ -148,7 +148,7 @@ impl Dispatcher {
             answered += replies.len();
             for (read, reply) in reads.iter().zip(replies.drain(..)) {
                 if large.is_none() && is_large(&reply) {
-                    large = UnreadAnswer::of(&read.request, caller);
+                    large = UnreadAnswer::new(&read.request, caller);
                 }
                 self.answer_locally(client, read, reply);
             }

@@ -64,7 +64,7 @@ impl Dispatcher {
     /// the scheduler.
     #[inline]
     pub(super) fn assess(&mut self, request: &Request) -> Option<Demand> {
-        let demand = Demand::of(request)?;
+        let demand = Demand::from_request(request)?;
         self.work_bytes += demand.work_bytes;
         Some(Demand { work_bytes: demand.work_bytes.max(self.work_bytes_min), ..demand })
     }

@@ -159,13 +159,13 @@ impl Net {
         }
         let slots = self.port.limits.connections_max;
         if self.port.kind == PortKind::Multiplexed {
-            let option = self.port.shared.option_names.of(NodeOption::HttpConnectionsMax);
+            let option = self.port.shared.option_names.name(NodeOption::HttpConnectionsMax);
             log::warn!(target: LOG_TARGET,
                 "net: all {slots} connections of the HTTP port are taken, so further clients displace idle ones, or wait; raise \
                  {option} and the limit on open files, or find the clients that hold the connections"
             );
         } else {
-            let option = self.port.shared.option_names.of(NodeOption::ConnectionsMax);
+            let option = self.port.shared.option_names.name(NodeOption::ConnectionsMax);
             log::warn!(target: LOG_TARGET,
                 "net: all {slots} connections for clients are taken, and further clients are refused; raise \
                  {option}, or find the clients that hold the connections"

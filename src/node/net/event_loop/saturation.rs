@@ -91,7 +91,7 @@ impl Saturation {
         }
         self.before = None;
         self.sample_at = now.at + HINT_PAUSE;
-        let option = self.option_names.of(NodeOption::NetThreads);
+        let option = self.option_names.name(NodeOption::NetThreads);
         Some(format!(
             "was saturated for {seconds:.0} s, while the node used {used_cores:.1} of {} cores; raise {option} (logged at \
              most once an hour)",

@@ -63,7 +63,7 @@ impl Net {
         consensus: Box<dyn Deliver>,
         peer_credit: PeerCredit,
     ) -> io::Result<(Net, Mailbox)> {
-        let port = PortHandles::new(PortKind::Ordered, network, &config, SharedRoster::of(&config.me));
+        let port = PortHandles::new(PortKind::Ordered, network, &config, SharedRoster::new(&config.me));
         let NetConfig { me, optional_addresses, spin, seed, shared, redis, .. } = config;
         let listener = |socket| Listener { socket, tls: port.tls.clone(), pool: ConnectionPool::Clients };
         let listeners = listeners.into_iter().map(listener).collect();

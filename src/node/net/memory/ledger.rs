@@ -164,7 +164,7 @@ mod tests {
 
     /// Adds clients of 1 MiB until one would have to wait. Returns the memory of the node then.
     fn borrow_all(ledger: &mut MemoryLedger, counted: &mut CountedMemory, other_mib: usize) -> usize {
-        let shares = |bytes: usize| MemoryShares::of(Some(256 << 20)).beside((other_mib * MIB + bytes) as u64);
+        let shares = |bytes: usize| MemoryShares::from_memory(Some(256 << 20)).beside((other_mib * MIB + bytes) as u64);
         ledger.set_shares(shares(0), 0);
         while !ledger.port.is_short() {
             ledger.replace(counted, CountedMemory { request_bytes: counted.request_bytes + MIB, ..*counted });
@@ -196,7 +196,7 @@ mod tests {
     #[test]
     fn the_requests_of_both_ports_borrow_a_third_of_the_memory_together() {
         let mut ledger = MemoryLedger::new(BudgetSizing::WithinShare, 128 * MIB, OutputPool::default());
-        ledger.set_shares(MemoryShares::of(Some(240 << 20)).beside(0), 78 * MIB);
+        ledger.set_shares(MemoryShares::from_memory(Some(240 << 20)).beside(0), 78 * MIB);
         assert_eq!(ledger.port.request_loan_bytes, 2 * MIB);
     }
 

@@ -37,7 +37,7 @@ pub enum StalledClient {
 
 impl StalledClient {
     /// The kind of a watcher that holds memory for which answers wait.
-    pub fn of_watcher(memory: &PortMemory, has_short_history: bool) -> StalledClient {
+    pub fn for_watcher(memory: &PortMemory, has_short_history: bool) -> StalledClient {
         if has_short_history && !memory.has_memory_for(AnswerKind::WatchPage) {
             StalledClient::BlockingWatcher
         } else {
@@ -208,7 +208,7 @@ mod tests {
     fn a_watcher_gets_less_time_only_while_waiting_pages_are_about_to_leave_the_history() {
         let kind = |(eighths, has_short_history): (usize, bool)| {
             let memory = PortMemory { answer_bytes: eighths << 20, ..PortMemory::unused(8 << 20) };
-            StalledClient::of_watcher(&memory, has_short_history)
+            StalledClient::for_watcher(&memory, has_short_history)
         };
         let expected = [StalledClient::Watcher, StalledClient::Watcher, StalledClient::BlockingWatcher];
         assert_eq!([(5, false), (4, true), (5, true)].map(kind), expected);

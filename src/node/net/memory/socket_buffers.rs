@@ -96,7 +96,7 @@ impl KernelMemory {
         self.input_bytes + self.output_bytes
     }
 
-    pub fn of(socket: BorrowedFd<'_>) -> KernelMemory {
+    pub fn from_socket(socket: BorrowedFd<'_>) -> KernelMemory {
         let counters = get_words::<9>(socket, libc::SOL_SOCKET, SO_MEMINFO, 0);
         // The order is that of <linux/sock_diag.h>. A Unix domain socket counts its output only as `sent`.
         let [received, _, sent, _, _, queued, ..] = counters.map(|bytes| bytes as usize);
@@ -202,7 +202,7 @@ impl SocketBuffers {
 fn promised_bytes(socket: BorrowedFd<'_>) -> usize {
     let [.., offered_bytes] =
         get_words::<{ OFFERED_WINDOW_WORD + 1 }>(socket, libc::IPPROTO_TCP, TCP_INFO, u32::MAX / 4);
-    KernelMemory::of(socket).input_bytes + 2 * offered_bytes as usize
+    KernelMemory::from_socket(socket).input_bytes + 2 * offered_bytes as usize
 }
 
 /// Reads an option. The words that the kernel does not know keep the value `default`.
@@ -305,7 +305,7 @@ mod tests {
         while client.write(&[7; 8192]).is_ok() {}
         socket.peek(&mut [0]).unwrap();
         buffers.on_read(socket.as_fd(), FULL_PACKET_BYTES);
-        let held_bytes = KernelMemory::of(socket.as_fd()).input_bytes;
+        let held_bytes = KernelMemory::from_socket(socket.as_fd()).input_bytes;
         assert!((1..=2 * INITIAL_RECEIVE_BYTES).contains(&held_bytes), "{held_bytes}");
         assert_eq!(receive_bytes(), INITIAL_RECEIVE_BYTES);
         buffers.limit(socket.as_fd(), None);

@@ -94,7 +94,7 @@ impl Stream for SystemSocket {
     }
 
     fn kernel_memory(&self) -> KernelMemory {
-        KernelMemory::of(self.as_fd())
+        KernelMemory::from_socket(self.as_fd())
     }
 
     fn discard_output_at_close(&self) {

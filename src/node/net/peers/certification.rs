@@ -122,7 +122,7 @@ fn is_trusted_source(rule: UnverifiedPeers, source: IpAddr) -> bool {
 }
 
 fn peer_name(split: &SplitTls, own: NodeId, peer: NodeId, addresses: &[&str]) -> PeerName {
-    if split.has_node_names(own) { PeerName::Node(peer) } else { PeerName::of_addresses(addresses) }
+    if split.has_node_names(own) { PeerName::Node(peer) } else { PeerName::from_addresses(addresses) }
 }
 
 /// Finds the URL in `listed` that has the dialed address. The connection follows the TLS rules of that URL. If no URL

@@ -234,7 +234,7 @@ impl Me {
             } else {
                 format!("its peers are {}", known.join(", "))
             };
-            let join = names.of(NodeOption::Join);
+            let join = names.name(NodeOption::Join);
             return Err(format!(
                 "node {me} has no peer {from}; {known}. A new node needs the command member add, or joins a cluster with {join}"
             ));
@@ -436,7 +436,7 @@ mod tests {
     fn nodes_whose_options_name_different_members_form_no_cluster() {
         let founder = |id: u32, others: &[u32]| {
             let member = |id: &u32| Member { id: node(*id), instance: None, address: "h:1".into() };
-            let members = Arc::new(Members::of(ClusterId(1), others.iter().map(member).collect()));
+            let members = Arc::new(Members::new(ClusterId(1), others.iter().map(member).collect()));
             Me { cluster: None, known: KnownMembers { members, ..KnownMembers::default() }, ..me(id) }
         };
         let (one, two, peers) = (founder(1, &[2, 3]), founder(2, &[1]), [node(2), node(3)]);
@@ -453,7 +453,7 @@ mod tests {
         let known = |ids: &[u32], index: u64| {
             let instance = |id: u32| Some(InstanceId(u128::from(id)));
             let member = |id: &u32| Member { id: node(*id), instance: instance(*id), address: "h:1".into() };
-            let members = Arc::new(Members::of(ClusterId(7), ids.iter().map(member).collect()));
+            let members = Arc::new(Members::new(ClusterId(7), ids.iter().map(member).collect()));
             KnownMembers { members, index: LogIndex(index), committed: LogIndex(index) }
         };
         let leader = Me { known: known(&[5, 6], 9), ..me(5) };
@@ -474,7 +474,7 @@ mod tests {
             };
             let moved =
                 Vec::from_iter((index > 3).then_some(Moved { id: node(2), from: "old:2".into(), after: LogIndex(3) }));
-            let members = Members { moved, ..Members::of(ClusterId(7), vec![member(1), member(2)]) };
+            let members = Members { moved, ..Members::new(ClusterId(7), vec![member(1), member(2)]) };
             KnownMembers { members: members.into(), index: LogIndex(index), committed: LogIndex(index) }
         };
         let one = Me { known: known("new:2", 8), ..me(1) };
@@ -496,7 +496,7 @@ mod tests {
         let known = |directory: u128, index: u64, committed: u64| {
             let member =
                 |id, instance| Member { id: node(id), instance: Some(InstanceId(instance)), address: "h:1".into() };
-            let members = Members::of(ClusterId(7), vec![member(1, 1), member(2, directory)]).into();
+            let members = Members::new(ClusterId(7), vec![member(1, 1), member(2, directory)]).into();
             KnownMembers { members, index: LogIndex(index), committed: LogIndex(committed) }
         };
         let old = Me { known: known(2, 1, 1), ..me(2) };

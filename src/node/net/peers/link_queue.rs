@@ -28,7 +28,7 @@ pub enum Urgency {
 }
 
 impl Urgency {
-    pub fn of(message: &Message) -> Urgency {
+    pub fn from_message(message: &Message) -> Urgency {
         match message.body {
             Body::Append { .. } | Body::Refilled { .. } | Body::SnapshotPart(_) => Urgency::Data,
             _ => Urgency::Control,

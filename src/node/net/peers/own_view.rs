@@ -73,7 +73,7 @@ mod tests {
 
     /// Node 1 votes at `host`. Node 2 is a learner, with the directory `instance`.
     fn known(host: &str, instance: Option<InstanceId>) -> KnownMembers {
-        let mut members = Members::of(ClusterId(7), Vec::new());
+        let mut members = Members::new(ClusterId(7), Vec::new());
         members.voters.push(Member { id: node(1), instance: Some(InstanceId(1)), address: format!("{host}:1").into() });
         members.learners.push(Member { id: node(2), instance, address: "two:1".into() });
         for (id, host) in [(1, host), (2, "two")] {

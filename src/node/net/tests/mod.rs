@@ -134,7 +134,7 @@ fn member(id: u32, address: String) -> Member {
 }
 
 fn known(peers: Vec<Member>) -> KnownMembers {
-    KnownMembers { members: Arc::new(Members::of(ClusterId(1), peers)), ..KnownMembers::default() }
+    KnownMembers { members: Arc::new(Members::new(ClusterId(1), peers)), ..KnownMembers::default() }
 }
 
 fn config(id: u32, listener: TcpListener, peers: &[(u32, SocketAddr)], limits: NetLimits) -> NetConfig {

@@ -48,7 +48,7 @@ impl Node {
 
 impl Client {
     pub(super) fn poll(&mut self, id: u64, wait: Duration) {
-        let poll = WatchPoll::of(Watch::key("k").from_revision(Revision(2))).waiting(wait);
+        let poll = WatchPoll::from_watch(Watch::key("k").from_revision(Revision(2))).waiting(wait);
         let mut frame = BytesMut::new();
         raftkv_wire::encode_request(id, &Request::Changes(Box::new(poll)), IfNotLeading::Read, &mut frame);
         self.write(frame);

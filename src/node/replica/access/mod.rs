@@ -206,11 +206,13 @@ impl AccessControl {
             authorizer.enforce(request)?;
         }
         // An image and the log have whole keys, so a user with a home prefix never gets them, in any mode.
-        if Route::of(request).exports_data() && authorizer.rights().is_some_and(|rights| !rights.home.is_none()) {
+        if Route::from_request(request).exports_data()
+            && authorizer.rights().is_some_and(|rights| !rights.home.is_none())
+        {
             authorizer.decide(request)?;
         }
         // A watch polls as often as its keys change.
-        let is_counted = description.wait().is_none() && !matches!(Route::of(request), Route::Login(_));
+        let is_counted = description.wait().is_none() && !matches!(Route::from_request(request), Route::Login(_));
         if let Some(rights) = authorizer.rights().filter(|_| is_counted) {
             let admitted = rate_limits::admit(&mut self.rates, store.view(), rights, turn.now, origin, request);
             admitted.inspect_err(|_| turn.state.shared().refusals.count(CapacityLimit::UserRate))?;

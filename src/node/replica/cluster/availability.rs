@@ -131,7 +131,7 @@ pub fn explain_no_leader(cluster: &ClusterState, names: OptionNames) -> String {
         }
         _ if cluster.raft().removed_at().is_some() => format!("the cluster has removed node {id}"),
         _ if cluster.awaits_a_cluster() => {
-            let join = names.of(NodeOption::Join);
+            let join = names.name(NodeOption::Join);
             format!("node {id} belongs to no cluster yet, and waits until the nodes in its option {join} take it in")
         }
         _ if view.role == Role::Uncounted => {

@@ -77,7 +77,7 @@ mod tests {
 
     #[test]
     fn one_of_two_voters_does_not_rejoin_but_a_learner_beside_them_does() {
-        let of = |voters: usize| Members::of(members().cluster, members().voters[..voters].to_vec());
+        let of = |voters: usize| Members::new(members().cluster, members().voters[..voters].to_vec());
         assert!(!has_majority_without(&of(2), node(2)));
         assert!(has_majority_without(&of(2), node(3)) && has_majority_without(&of(3), node(3)));
     }

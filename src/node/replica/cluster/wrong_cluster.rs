@@ -112,7 +112,7 @@ fn describe_with_profile(id: NodeId, other: &OtherCluster) -> String {
 }
 
 fn describe_protected(id: NodeId, address: &str, names: OptionNames) -> String {
-    let (peer, join) = (names.of(NodeOption::Peer), names.of(NodeOption::Join));
+    let (peer, join) = (names.name(NodeOption::Peer), names.name(NodeOption::Join));
     format!(
         "node {id} is the wrong cluster, and serves no data: it is a cluster of its own, but its options name {address}, \
          which belongs to a cluster with users. If that cluster has the right data, start this node with an empty \
@@ -122,7 +122,7 @@ fn describe_protected(id: NodeId, address: &str, names: OptionNames) -> String {
 
 fn describe(id: NodeId, other: &OtherCluster, names: OptionNames) -> String {
     let OtherCluster { node, address, cluster, sign } = other;
-    let (peer, join) = (names.of(NodeOption::Peer), names.of(NodeOption::Join));
+    let (peer, join) = (names.name(NodeOption::Peer), names.name(NodeOption::Join));
     match sign {
         ClusterSign::Dials | ClusterSign::Lists => format!(
             "node {id} is the wrong cluster, and serves no data: it has started alone on an empty directory, but node \
@@ -130,7 +130,7 @@ fn describe(id: NodeId, other: &OtherCluster, names: OptionNames) -> String {
              mounted. If its data is lost, start it with an empty directory, {join} {address} and {}. If that \
              cluster has no majority without this node, see raftkv manual recovery. If this node has the right data, \
              stop the nodes of that cluster, and restart it",
-            names.of(NodeOption::AutoRejoin)
+            names.name(NodeOption::AutoRejoin)
         ),
         ClusterSign::Answers | ClusterSign::Serves => format!(
             "node {id} is the wrong cluster, and serves no data: it is a cluster of its own, but its options name node \
@@ -158,7 +158,7 @@ mod tests {
     fn alone() -> Rig {
         let mut rig = Rig::start(0);
         let mut config = config(0, Arc::clone(&rig.shared));
-        config.raft.bootstrap = Members::of(members().cluster, members().voters[..1].to_vec());
+        config.raft.bootstrap = Members::new(members().cluster, members().voters[..1].to_vec());
         rig.replica = Replica::new(config, Recovered::default(), rig.now).awaiting_peers(rig.now + PEERS_AWAITED);
         rig
     }

@@ -15,7 +15,7 @@ impl Replica {
     /// The router has checked that this node may serve the request. The rights of a read are checked later, at its answer.
     #[inline(always)]
     pub(super) fn accept(&mut self, recipient: Recipient, request: Request, effects: &mut Effects) {
-        match Route::of(&request) {
+        match Route::from_request(&request) {
             Route::Status(route) => return self.serve_status(recipient, route, effects),
             Route::Node(route) => return self.serve_node(recipient, route, effects),
             Route::Members(route) => return self.serve_members(recipient, route, &request, effects),

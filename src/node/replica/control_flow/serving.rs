@@ -134,7 +134,7 @@ impl Replica {
     /// Serves a read that `PendingReads` can't answer from the state alone. The state includes all writes that the answer
     /// must include, and the caller has the right for the read.
     pub(super) fn serve_confirmed(&mut self, recipient: Recipient, request: &Request, effects: &mut Effects) {
-        match Route::of(request) {
+        match Route::from_request(request) {
             Route::Login(credentials) => self.serve_login(recipient, credentials, effects),
             Route::Backup(route) => self.serve_backup(recipient, route, effects),
             Route::KeepAlive(id) => self.serve_confirmed_keep_alive(recipient, id, request, effects),

@@ -127,7 +127,7 @@ impl NodeHealth {
             && turn.now.since(sampled_at) < DISK_SAMPLE_LIFETIME
             && !problems.iter().any(|problem| matches!(problem, Problem::OwnDiskShort { .. }))
         {
-            problems.extend(Problem::of_disk_free(free_bytes));
+            problems.extend(Problem::from_disk_free(free_bytes));
         }
         for (&member, (reported_at, processes)) in &self.duplicate_ids {
             if turn.now.since(*reported_at) < RIVAL_MEMORY {

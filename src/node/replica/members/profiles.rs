@@ -116,7 +116,7 @@ mod tests {
     #[test]
     fn the_options_give_peer_urls_only_to_a_member_that_has_none_and_that_no_peer_dials_elsewhere() {
         let urls = |text: &str| Vec::from_iter(text.parse::<Url>());
-        let alone = Members::of(members().cluster, members().voters[..1].to_vec());
+        let alone = Members::new(members().cluster, members().voters[..1].to_vec());
         let profiles = [(node(1), MemberProfile::unstarted(urls("http://h:1")))].into();
         let listed = Members { profiles, ..alone.clone() };
         for (members, given, expected) in [

@@ -66,7 +66,7 @@ struct Estimate {
 }
 
 impl Estimate {
-    fn of(turn: &TurnContext) -> Estimate {
+    fn from_turn(turn: &TurnContext) -> Estimate {
         let all_bytes = turn.state.data_and_history_bytes();
         let store = turn.state.store();
         let evictable = store.view().history().filter(|_| turn.cluster.level() >= LEAN_STORAGE_LEVEL);
@@ -99,7 +99,7 @@ impl MemoryEnforcer {
     pub fn on_resident(&mut self, turn: &TurnContext, resident_bytes: u64) {
         // A state that is still being loaded would count as overhead.
         if let Some(limits) = self.limits.filter(|_| !turn.cluster.raft().lacks_state()) {
-            let present_bytes = Estimate::of(turn).total_bytes();
+            let present_bytes = Estimate::from_turn(turn).total_bytes();
             self.allowances.on_sample(&turn.state, limits, resident_bytes, present_bytes);
             let estimated_bytes = self.peak.update(turn.now, present_bytes);
             self.sample =
@@ -132,7 +132,7 @@ impl MemoryEnforcer {
         if !turn.state.is_replaying() && sampled_bytes + AMPLE_HEADROOM_BYTES < limits.usable_bytes {
             return false;
         }
-        let estimate = Estimate::of(turn);
+        let estimate = Estimate::from_turn(turn);
         self.allowances.on_estimate(&turn.state, limits, estimate.total_bytes());
         self.peak.update(turn.now, estimate.total_bytes());
         let has_grown = self.data_bytes.replace(estimate.data_bytes).is_some_and(|before| before < estimate.data_bytes);

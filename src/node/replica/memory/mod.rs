@@ -91,7 +91,7 @@ impl MemoryLimits {
             "the current data need about {data} or more, and don't fit into this node's memory of {limit}{others}; no data were \
              deleted; give the node more memory, at best 2.5 times its data: raise the limit of its container or service, \
              and {} if it is set",
-            names.of(NodeOption::MemoryMib)
+            names.name(NodeOption::MemoryMib)
         )
     }
 }

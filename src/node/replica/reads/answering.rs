@@ -42,7 +42,7 @@ pub(super) fn read(
     permit: &Permit<'_, Request>,
     leader: Option<Leader>,
 ) -> Option<Reply> {
-    let Route::Read(route) = Route::of(permit.read()) else { return None };
+    let Route::Read(route) = Route::from_request(permit.read()) else { return None };
     let view = permit.view();
     let result = match route {
         ReadRoute::Keys => return Some(raftkv_interthread::reads::answer(permit, leader)),

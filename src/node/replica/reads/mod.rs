@@ -73,7 +73,8 @@ impl PendingReads {
 
     /// Whether reads are admitted, and may wait for further reads. A keep-alive must not wait.
     pub fn may_collect(&self) -> bool {
-        self.has_admitted() && !self.leader_reads.iter().any(|(_, read)| matches!(Route::of(read), Route::KeepAlive(_)))
+        self.has_admitted()
+            && !self.leader_reads.iter().any(|(_, read)| matches!(Route::from_request(read), Route::KeepAlive(_)))
     }
 
     pub fn add_as_leader(&mut self, recipient: Recipient, read: Request) {
@@ -189,7 +190,7 @@ impl PendingReads {
 
     /// Removes the keep-alives for which a majority has confirmed the lead, whether or not their index is applied.
     pub fn take_confirmed_keep_alives(&mut self) -> Vec<(Recipient, LeaseId, Request)> {
-        let lease_of = |request: &Request| match Route::of(request) {
+        let lease_of = |request: &Request| match Route::from_request(request) {
             Route::KeepAlive(id) => Some(id),
             _ => None,
         };
@@ -224,7 +225,7 @@ impl PendingReads {
     /// stay, because they must show the state of this node.
     fn take_reads_by(&mut self, confirmed_by: ConfirmedBy) -> Vec<(Recipient, Request)> {
         let batches = self.queue.batches().filter(|batch| batch.confirmed_by == confirmed_by);
-        let is_movable = |(_, request): &mut (Recipient, Request)| !Route::of(request).exports_data();
+        let is_movable = |(_, request): &mut (Recipient, Request)| !Route::from_request(request).exports_data();
         batches.flat_map(|batch| batch.items.extract_if(.., is_movable)).collect()
     }
 

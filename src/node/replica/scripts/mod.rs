@@ -172,7 +172,7 @@ impl Scripts {
                 ScriptOutcome::Effects(routines, answers) => {
                     // The effects are an ordinary write, so each rule for writes holds for them.
                     let recipient = Recipient::Script { number, caller: script.recipient.caller() };
-                    proposals.push(Proposal::of_scripts(script.term, recipient, routines));
+                    proposals.push(Proposal::from_scripts(script.term, recipient, routines));
                     self.proposed.insert(number, ProposedScript { script, answers, effects_bytes });
                     self.proposed_bytes += effects_bytes;
                 }

@@ -46,7 +46,7 @@ pub struct StateSummary {
 }
 
 impl StateSummary {
-    fn of(view: View<'_>) -> StateSummary {
+    fn from_view(view: View<'_>) -> StateSummary {
         StateSummary { revision: view.revision(), keys: view.len() as u64, digest: view.digest() }
     }
 }
@@ -102,7 +102,7 @@ impl StateMachine {
     }
 
     pub fn summary(&self) -> StateSummary {
-        if self.is_settled() { StateSummary::of(self.store().view()) } else { self.settled }
+        if self.is_settled() { StateSummary::from_view(self.store().view()) } else { self.settled }
     }
 
     pub fn data_bytes(&self) -> u64 {
@@ -173,7 +173,7 @@ impl StateMachine {
     pub fn advance(&mut self, index: LogIndex, timestamp_ms: u64, view: View<'_>) -> StateDigest {
         self.applied = index;
         self.applied_time_ms = self.applied_time_ms.max(timestamp_ms);
-        self.settled = StateSummary::of(view);
+        self.settled = StateSummary::from_view(view);
         StateDigest { index, digest: self.settled.digest }
     }
 
@@ -181,7 +181,7 @@ impl StateMachine {
     pub fn reset_to(&mut self, about: &SnapshotAbout, view: View<'_>) {
         self.applied = about.last.index;
         self.applied_time_ms = about.cluster_time_ms;
-        self.settled = StateSummary::of(view);
+        self.settled = StateSummary::from_view(view);
     }
 
     /// Tells the watches that any key may change after the revision `before`. The caller holds the write lock during that change.

@@ -25,8 +25,11 @@ pub fn add_user(name: &str, roles: &[&str]) -> AccessChange {
 /// Entries 2 to 4: a put, the user root, and the start of authentication.
 fn history() -> Vec<Entry> {
     let change = |change: AccessChange| CommandKind::Routine(Arc::new(Routine::new(change.into()))).into();
-    let commands =
-        [Command::of_write(put()), change(add_user("root", &["root"])), change(AccessChange::SetMode(AccessMode::On))];
+    let commands = [
+        Command::from_write(put()),
+        change(add_user("root", &["root"])),
+        change(AccessChange::SetMode(AccessMode::On)),
+    ];
     (2..).zip(commands).map(|(index, command)| entry_of(index, command)).collect()
 }
 

@@ -22,7 +22,7 @@ fn leader_without_history() -> Rig {
     frozen.records_after(None).for_each(|record| builder.push(record.parts()).unwrap());
     frozen.auxiliary_items(&mut AuxiliaryCursor::default(), |item| builder.push_item(item).is_ok());
     let last = noop(rig.replica.applied().0, 2).id();
-    let about = SnapshotAbout::of(&frozen, last, LEAN_STORAGE_LEVEL, 0, (LogIndex(1), members().into()));
+    let about = SnapshotAbout::new(&frozen, last, LEAN_STORAGE_LEVEL, 0, (LogIndex(1), members().into()));
     rig.replica.begin_turn(rig.now);
     rig.replica.restore(LoadedState { about, store: builder.finish() });
     assert_eq!(rig.replica.store().view().oldest_revision(), LOST_UNTIL);

@@ -5,7 +5,7 @@ use raftkv_base::Members;
 use super::*;
 
 fn leader_of_three() -> Rig {
-    let mut rig = Rig::of_three();
+    let mut rig = Rig::with_three_nodes();
     rig.lead();
     rig
 }
@@ -49,11 +49,11 @@ fn a_request_from_another_directory_proves_nothing() {
 #[test]
 fn only_a_request_of_this_term_from_a_quorum_of_each_configuration_proves_the_lead() {
     let some = |ids: &[usize]| Vec::from_iter(ids.iter().map(|id| members().voters[id - 1].clone()));
-    let three = || Members::of(ClusterId(1), some(&[1, 2, 3]));
+    let three = || Members::new(ClusterId(1), some(&[1, 2, 3]));
     let with_learner = Members { learners: some(&[4]), ..three() };
     let joint = Members { outgoing: some(&[1, 2, 4]), ..three() };
     for (members, provers) in [(with_learner, vec![2, 3]), (joint, vec![2])] {
-        let mut rig = Rig::of_members(1, members, 0);
+        let mut rig = Rig::from_members(1, members, 0);
         rig.lead();
         let proves = |id: u32, term| rig.replica.raft().is_lead_proven_by((node(id), instance(id)), Term(term));
         assert_eq!(Vec::from_iter((2..=5).filter(|id| proves(*id, 2))), provers);
@@ -63,7 +63,7 @@ fn only_a_request_of_this_term_from_a_quorum_of_each_configuration_proves_the_le
 
 #[test]
 fn a_request_proves_nothing_before_the_first_commit_of_the_term() {
-    let mut rig = Rig::of_three();
+    let mut rig = Rig::with_three_nodes();
     rig.win([(2, false)]);
     assert_eq!([ask_index(&mut rig, 2, 7), forward_get(&mut rig, 2, 8)].map(|effects| answered(&effects)), [[]; 2]);
 }

@@ -239,7 +239,7 @@ fn state() -> LoadedState {
     let put = Operation::Put { key: "k".into(), value: "new".into() };
     store.apply(&Command { operations: [put].into_iter().collect(), ..Command::default() });
     let members = (LogIndex(1), members().into());
-    let about = SnapshotAbout::of(&store.freeze(), id(9, 2), SNAPSHOTS_LEVEL, 1, members);
+    let about = SnapshotAbout::new(&store.freeze(), id(9, 2), SNAPSHOTS_LEVEL, 1, members);
     LoadedState { about, store }
 }
 

@@ -64,7 +64,7 @@ fn a_waiting_poll_gets_the_changes_in_an_installed_state() {
     store.on_level(EXPIRY_LEVEL);
     store.apply(&Operation::Put { key: "k".into(), value: "v".into() }.into());
     let last = noop(rig.replica.applied().0, 2).id();
-    let about = SnapshotAbout::of(&store.freeze(), last, EXPIRY_LEVEL, 0, (LogIndex(1), members().into()));
+    let about = SnapshotAbout::new(&store.freeze(), last, EXPIRY_LEVEL, 0, (LogIndex(1), members().into()));
     let effects = rig.turn(|replica, _| replica.restore(LoadedState { about, store }));
     assert_eq!(pages(&effects), [[1]]);
 }

@@ -40,7 +40,7 @@ enum Phase {
 
 impl HistoryGap {
     /// `None`: the state has the whole history.
-    pub fn of(turn: &TurnContext) -> Option<HistoryGap> {
+    pub fn from_turn(turn: &TurnContext) -> Option<HistoryGap> {
         let store = turn.state.store();
         let is_evicted = store.view().history().is_some_and(History::has_evicted);
         let gap = HistoryGap {

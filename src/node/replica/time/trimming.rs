@@ -101,7 +101,7 @@ impl HistoryTrimmer {
 
     /// Follows the load of a state, and each eviction.
     pub fn find_gap(&mut self, turn: &TurnContext) {
-        self.gap = HistoryGap::of(turn);
+        self.gap = HistoryGap::from_turn(turn);
     }
 
     pub fn on_more_memory(&mut self) {

@@ -82,7 +82,7 @@ impl Proposal {
         let Request::Run(run) = write else {
             let kind =
                 if write.describe().is_lone_range_delete() { WriteKind::LoneRangeDelete } else { WriteKind::Single };
-            let commands = SmallVec::from_buf([Command::of_write(write)]);
+            let commands = SmallVec::from_buf([Command::from_write(write)]);
             return Proposal { term, recipient, kind, commands, run: None, refusals, earlier_reads: 0 };
         };
         let changes_leases = run.grants_lease() || run.revokes_lease();
@@ -101,9 +101,9 @@ impl Proposal {
         proposal
     }
 
-    pub fn of_scripts(term: Term, recipient: Recipient, effects: Vec<Routine>) -> Proposal {
+    pub fn from_scripts(term: Term, recipient: Recipient, effects: Vec<Routine>) -> Proposal {
         let commands =
-            effects.into_iter().map(|routine| Command::of_write(Request::Routine(Arc::new(routine)))).collect();
+            effects.into_iter().map(|routine| Command::from_write(Request::Routine(Arc::new(routine)))).collect();
         Proposal {
             term,
             recipient,

@@ -23,7 +23,7 @@ pub struct RepeatableWrite {
 impl RepeatableWrite {
     /// `data` is the encoded entry with these `times` and `proposals`.
     #[inline]
-    pub fn of(times: EntryTimes, proposals: &[Proposal], data: &Bytes) -> Option<Box<RepeatableWrite>> {
+    pub fn new(times: EntryTimes, proposals: &[Proposal], data: &Bytes) -> Option<Box<RepeatableWrite>> {
         if data.len() < LARGE_WRITE_BYTES_MIN || !matches!(proposals, [only] if only.is_numbered()) {
             return None;
         }

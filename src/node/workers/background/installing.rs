@@ -270,7 +270,7 @@ mod tests {
         opened.wal.persist(&[persist]).unwrap();
         let records = Store::new().freeze();
         let last = EntryId { index: LogIndex(1), term: Term(1) };
-        let about = SnapshotAbout::of(&records, last, LEAN_STORAGE_LEVEL, 0, (LogIndex(1), members().into()));
+        let about = SnapshotAbout::new(&records, last, LEAN_STORAGE_LEVEL, 0, (LogIndex(1), members().into()));
         let mut job = opened.snapshots.begin(about, records);
         let snapshot = loop {
             match job.step().unwrap() {

@@ -130,7 +130,7 @@ mod tests {
         let persist = Persist { seq: PersistSeq(1), hard_state, entries: vec![noop(1, 1)], ..Persist::default() };
         opened.wal.persist(&[persist]).unwrap();
         let (records, last) = (Store::new().freeze(), EntryId { index: LogIndex(1), term: Term(1) });
-        let about = SnapshotAbout::of(&records, last, SNAPSHOTS_LEVEL, 0, (LogIndex(1), members().into()));
+        let about = SnapshotAbout::new(&records, last, SNAPSHOTS_LEVEL, 0, (LogIndex(1), members().into()));
         let mut snapshotter = Snapshotter::new(opened.snapshots, None, Pace::AtOnce);
         snapshotter.begin(Moment::ZERO, FrozenState { about, records });
         while let Some(due) = snapshotter.due_at() {

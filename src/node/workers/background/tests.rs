@@ -187,7 +187,7 @@ fn the_rest_of_a_snapshot_ends_when_the_log_lacks_space() {
     let (mut background, _) = background(&MemoryDisk::new());
     let records = Store::new().freeze();
     let last = EntryId { index: LogIndex(1), term: Term(1) };
-    let about = SnapshotAbout::of(&records, last, SNAPSHOTS_LEVEL, 0, (LogIndex(1), members().into()));
+    let about = SnapshotAbout::new(&records, last, SNAPSHOTS_LEVEL, 0, (LogIndex(1), members().into()));
     background.snapshotter.begin(Moment::ZERO + Duration::from_secs(1), FrozenState { about, records });
     let refused = BackgroundEvent::WriteInterrupted { error: io::ErrorKind::StorageFull.into() };
     background.on_event(Moment::ZERO, refused, &mut Told::default()).unwrap();

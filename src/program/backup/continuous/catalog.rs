@@ -144,7 +144,7 @@ pub struct PartNamer {
 }
 
 impl PartNamer {
-    pub fn of_new_chain(directory: &Path, catalog: &Catalog, series: String) -> PartNamer {
+    pub fn for_new_chain(directory: &Path, catalog: &Catalog, series: String) -> PartNamer {
         let chain = catalog.parts.last().map_or(0, |part| part.chain) + 1;
         PartNamer::new(directory, catalog, series, chain)
     }

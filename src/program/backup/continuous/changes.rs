@@ -377,13 +377,14 @@ mod tests {
         let mut file = tempfile::NamedTempFile::new().unwrap();
         file.write_all(bytes).unwrap();
         let mut pages = Vec::new();
-        let end = ChangesReader::open(file.path(), &mut Keyring::of(encryption(key))).and_then(|mut reader| {
-            assert_eq!(reader.start, START);
-            while let Some(page) = reader.next()? {
-                pages.push(page);
-            }
-            Ok(())
-        });
+        let end =
+            ChangesReader::open(file.path(), &mut Keyring::from_encryption(encryption(key))).and_then(|mut reader| {
+                assert_eq!(reader.start, START);
+                while let Some(page) = reader.next()? {
+                    pages.push(page);
+                }
+                Ok(())
+            });
         (pages, end)
     }
 

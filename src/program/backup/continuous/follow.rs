@@ -120,7 +120,7 @@ fn resume(
     let catalog = Catalog::read(directory)?;
     catalog.parts.iter().for_each(|part| inventory.accept(&part.path));
     let has_key = !matches!(encryption, Encryption::None);
-    let mut keyring = Keyring::of(encryption);
+    let mut keyring = Keyring::from_encryption(encryption);
     let resumed = ChangesJournal::resume(directory, &catalog, &mut keyring).map_err(ResumeError::Unreadable)?;
     let is_encrypted = match &resumed {
         Some(resumed) => Some(resumed.is_encrypted),
@@ -367,7 +367,7 @@ impl FollowService {
         self.finish_base();
         let catalog = Catalog::read(self.directory.path())?;
         let download = self.begin_image()?;
-        let mut namer = PartNamer::of_new_chain(self.directory.path(), &catalog, names::series(&download));
+        let mut namer = PartNamer::for_new_chain(self.directory.path(), &catalog, names::series(&download));
         if let Some(earlier) = &self.chain {
             namer.skip(&earlier.journal.namer);
             let why = earlier.gap_before(page).expect("the page does not continue the chain");

@@ -13,7 +13,7 @@ pub struct AccessSummary {
 }
 
 impl AccessSummary {
-    pub fn of(store: &Store) -> AccessSummary {
+    pub fn from_store(store: &Store) -> AccessSummary {
         let access = store.view().access();
         let AccessReport::Users(users) = access.describe(&AccessQuery::Users) else {
             unreachable!("the list of users is never refused")

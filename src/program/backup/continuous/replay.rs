@@ -32,7 +32,7 @@ pub struct RestorePoint {
 }
 
 impl RestorePoint {
-    pub(crate) fn of_base(base: &OpenBase) -> RestorePoint {
+    pub(crate) fn from_base(base: &OpenBase) -> RestorePoint {
         RestorePoint { revision: base.image.about().revision, date_ms: base.image.head().taken_ms }
     }
 }
@@ -59,7 +59,7 @@ impl ReplayPosition {
     /// The backup that a node would have given at this position, where it had `store`.
     pub(crate) fn image_of(&self, store: &Store) -> ImageSource {
         let state = store.freeze_for_backup();
-        let about = SnapshotAbout::of(&state, self.last, self.level, self.cluster_time_ms, self.members.clone());
+        let about = SnapshotAbout::new(&state, self.last, self.level, self.cluster_time_ms, self.members.clone());
         let head = ImageHead { taken_ms: self.point.date_ms, cluster_name: self.cluster_name.clone() };
         ImageSource::new(&head, about, state)
     }
@@ -121,7 +121,7 @@ impl<'a> ChainReplay<'a> {
         });
         let store = loaded.map_err(|error| ReadError::in_file(&base.part.name(), error))?;
         let SnapshotAbout { last, level, cluster_time_ms, members, .. } = base.image.about().clone();
-        let (point, cluster_name) = (RestorePoint::of_base(&base), base.image.head().cluster_name.clone());
+        let (point, cluster_name) = (RestorePoint::from_base(&base), base.image.head().cluster_name.clone());
         let position = ReplayPosition {
             point,
             cluster_name,

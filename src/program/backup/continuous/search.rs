@@ -170,7 +170,7 @@ impl<'a> PointSearch<'a> {
             (self.on_warning)(SearchWarning::LatestAccessUnknown);
         }
         self.highest_revision = self.highest_revision.max(replay.position.point.revision);
-        self.latest_access.insert(chain[0].series.clone(), AccessSummary::of(&replay.store));
+        self.latest_access.insert(chain[0].series.clone(), AccessSummary::from_store(&replay.store));
         Ok(())
     }
 
@@ -183,7 +183,7 @@ impl<'a> PointSearch<'a> {
             (self.on_warning)(SearchWarning::FromEarlierCluster(replay.position.cluster()));
         }
         let latest = self.latest_access.get(series);
-        if let Some(loss) = latest.and_then(|latest| AccessSummary::of(&replay.store).loss_against(latest)) {
+        if let Some(loss) = latest.and_then(|latest| AccessSummary::from_store(&replay.store).loss_against(latest)) {
             (self.on_warning)(SearchWarning::LostAccess(loss));
         }
     }
@@ -216,7 +216,7 @@ impl<'a> PointSearch<'a> {
     fn has_stayed_empty(&mut self, chain: &[BackupPart]) -> bool {
         let base =
             chain.iter().rfind(|part| part.is_base()).and_then(|part| OpenBase::open(part, &mut self.keyring).ok());
-        let empty_base = base.filter(|base| RestorePoint::of_base(base).revision == Revision::ZERO);
+        let empty_base = base.filter(|base| RestorePoint::from_base(base).revision == Revision::ZERO);
         let Some(mut replay) = empty_base.and_then(|base| ChainReplay::begin(base, chain, self.observer).ok()) else {
             return false;
         };
@@ -232,7 +232,7 @@ impl<'a> PointSearch<'a> {
         let mut found = ChainMatch::BeginsLater;
         for part in chain.iter().rev().filter(|part| part.is_base()) {
             let Some(base) = self.open(part) else { continue };
-            let point = RestorePoint::of_base(&base);
+            let point = RestorePoint::from_base(&base);
             let target = self.target;
             match target {
                 RecoveryTarget::Revision(revision) if point.revision == revision => equal.push(part),
@@ -263,7 +263,7 @@ impl<'a> PointSearch<'a> {
 
     /// Whether `base` may include an entry after this date. The leader's clock can be ahead of the clock that has dated the base.
     fn includes_later(&mut self, base: &OpenBase, chain: &[BackupPart], date_ms: u64) -> bool {
-        if RestorePoint::of_base(base).date_ms > date_ms {
+        if RestorePoint::from_base(base).date_ms > date_ms {
             return true;
         }
         let changes = chain.iter().find(|part| !part.is_base() && part.index == base.part.index);
@@ -312,7 +312,7 @@ impl<'a> PointSearch<'a> {
     fn into_error(mut self, catalog: &Catalog) -> SearchError {
         let after = self.later.iter().rev().find_map(|part| {
             let mut base = OpenBase::open(part, &mut self.keyring).ok()?;
-            base.check().ok().map(|()| RestorePoint::of_base(&base))
+            base.check().ok().map(|()| RestorePoint::from_base(&base))
         });
         match (self.before, after) {
             (Some(_), None) => self.warn_about_newer_cluster(catalog),

@@ -131,7 +131,7 @@ impl Verification {
         running: &mut Option<ChainReplay<'a>>,
         observer: &'a dyn ReadObserver,
     ) -> Result<(), ReadError> {
-        let point = RestorePoint::of_base(&base);
+        let point = RestorePoint::from_base(&base);
         if let (Some(replay), Some(window)) = (&running, self.restore_windows.last_mut()) {
             if replay.store.view().digest() == base.image.about().digest {
                 base.check()?;

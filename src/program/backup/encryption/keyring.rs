@@ -31,7 +31,7 @@ impl Keyring {
     }
 
     /// A keyring with only the secret of `encryption`.
-    pub(crate) fn of(encryption: Encryption) -> Keyring {
+    pub(crate) fn from_encryption(encryption: Encryption) -> Keyring {
         let mut keyring = Keyring::default();
         match encryption {
             Encryption::None => {}
@@ -41,7 +41,7 @@ impl Keyring {
         keyring
     }
 
-    /// The reverse of [`Keyring::of`].
+    /// The reverse of [`Keyring::from_encryption`].
     pub(crate) fn into_secret(self) -> Encryption {
         [self.file_key, self.passphrase]
             .into_iter()

@@ -106,7 +106,7 @@ impl EncryptionHead {
     ) -> Result<T, UnknownCryptoError> {
         match key {
             EncryptionKey::File(key) | EncryptionKey::Derived(DerivedKey { key, .. }) => begin(key),
-            EncryptionKey::Passphrase(passphrase) => begin(&DerivedKey::of(passphrase, self.cost, self.salt)?.key),
+            EncryptionKey::Passphrase(passphrase) => begin(&DerivedKey::new(passphrase, self.cost, self.salt)?.key),
         }
     }
 
@@ -137,18 +137,18 @@ pub struct DerivedKey {
 }
 
 impl DerivedKey {
-    fn of(passphrase: &Password, cost: Argon2Cost, salt: [u8; SALT_BYTES]) -> Result<DerivedKey, UnknownCryptoError> {
+    fn new(passphrase: &Password, cost: Argon2Cost, salt: [u8; SALT_BYTES]) -> Result<DerivedKey, UnknownCryptoError> {
         let parameters = CostParams::new(cost.iterations, cost.memory_kib, 1)?;
         Ok(DerivedKey { cost, salt, key: kdf::derive_key(passphrase, &Salt::try_from(&salt)?, &parameters, 32)? })
     }
 
     pub fn with_new_salt(passphrase: &Password) -> io::Result<DerivedKey> {
-        random().and_then(|salt| DerivedKey::of(passphrase, COST, salt)).map_err(no_random)
+        random().and_then(|salt| DerivedKey::new(passphrase, COST, salt)).map_err(no_random)
     }
 
     /// Returns `None` if Argon2id refuses the cost in the head.
     pub fn for_head(passphrase: &Password, head: &EncryptionHead) -> Option<DerivedKey> {
-        DerivedKey::of(passphrase, head.cost, head.salt).ok()
+        DerivedKey::new(passphrase, head.cost, head.salt).ok()
     }
 
     pub fn fits(&self, head: &EncryptionHead) -> bool {

@@ -71,7 +71,7 @@ impl ExtensionBucket {
 
     /// The sum that all records and items must have.
     pub fn digest(&self) -> Digest {
-        Digest::of_state(self.about.digest, self.about.revision)
+        Digest::from_state(self.about.digest, self.about.revision)
     }
 
     /// Describes the state in a database with this revision, which `--bump-revision` may have raised.

@@ -356,7 +356,7 @@ impl<F: Read + Write + Seek> ConvertedState<F> {
             readable_from: revision,
             digest: self.digest.at(revision),
             records: self.content.keys,
-            members: (last.index, Members::of(ClusterId(0), Vec::new()).into()),
+            members: (last.index, Members::new(ClusterId(0), Vec::new()).into()),
         }
     }
 }

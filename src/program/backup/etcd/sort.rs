@@ -79,7 +79,7 @@ impl<F: Read + Write + Seek> Sorter<F> {
             write_change(&mut output, &key, put)?;
         }
         self.pending_bytes = 0;
-        self.runs.push((0, SortedRun::of(output)?));
+        self.runs.push((0, SortedRun::from_writer(output)?));
         Ok(())
     }
 
@@ -98,7 +98,7 @@ impl<F: Read + Write + Seek> Sorter<F> {
                 }
             }
         }
-        SortedRun::of(output)
+        SortedRun::from_writer(output)
     }
 }
 
@@ -122,7 +122,7 @@ fn write_change(output: &mut impl Write, key: &[u8], put: Option<Put>) -> io::Re
 pub(super) struct SortedRun<F>(BufReader<F>);
 
 impl<F: Read + Write + Seek> SortedRun<F> {
-    fn of(output: BufWriter<F>) -> io::Result<SortedRun<F>> {
+    fn from_writer(output: BufWriter<F>) -> io::Result<SortedRun<F>> {
         let mut run = SortedRun(BufReader::new(output.into_inner().map_err(io::IntoInnerError::into_error)?));
         run.rewind()?;
         Ok(run)

@@ -217,11 +217,11 @@ fn in_new_cluster(
     let revision = revision.ok_or_else(|| unsuitable(format!("no cluster reaches its revision {}", image.revision)))?;
     let cluster = ClusterId(random_u128()?);
     let own = Member { id: data_dir.node(), instance: Some(data_dir.instance()), address: address.into() };
-    let members = Members::of(cluster, vec![own]);
+    let members = Members::new(cluster, vec![own]);
     let about = SnapshotAbout {
         revision,
         readable_from: revision,
-        digest: Digest::of_state(image.digest, image.revision).at(revision),
+        digest: Digest::from_state(image.digest, image.revision).at(revision),
         members: (image.members.0, Arc::new(members)),
         ..*image
     };
@@ -265,8 +265,8 @@ mod tests {
             let operations = vec![Operation::Put { key: "a".into(), value: "1".into() }].into();
             store.apply(&Command { operations, ..Command::default() });
             let last = EntryId { index: LogIndex(2), term: Term(1) };
-            let members = (LogIndex(1), Members::of(ClusterId(7), Vec::new()).into());
-            let about = SnapshotAbout::of(&store.freeze(), last, level, 0, members);
+            let members = (LogIndex(1), Members::new(ClusterId(7), Vec::new()).into());
+            let about = SnapshotAbout::new(&store.freeze(), last, level, 0, members);
             let head = ImageHead { taken_ms: 0, cluster_name: "old".into() };
             let image = ImageReader::open(ImageSource::new(&head, about, store.freeze())).unwrap();
 

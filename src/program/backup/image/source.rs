@@ -52,8 +52,8 @@ mod tests {
             store.apply(&Command { operations: smallvec![operation], ..Command::default() });
         }
         let last = EntryId { index: LogIndex(1001), term: Term(3) };
-        let members = (LogIndex(1), Members::of(ClusterId(7), vec![]).into());
-        let about = SnapshotAbout::of(&store.freeze(), last, 5, 12, members);
+        let members = (LogIndex(1), Members::new(ClusterId(7), vec![]).into());
+        let about = SnapshotAbout::new(&store.freeze(), last, 5, 12, members);
         let head = ImageHead { taken_ms: 1_790_000_000_123, cluster_name: "demo".to_string() };
         let mut image = ImageReader::open(ImageSource::new(&head, about.clone(), store.freeze())).unwrap();
         assert_eq!((image.head(), image.about()), (&head, &about));

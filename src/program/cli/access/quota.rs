@@ -100,7 +100,7 @@ pub fn run(args: QuotaArgs) -> Exit {
         QuotaCommand::List(server) => match quotas(&mut server.client()) {
             Ok(quotas) => {
                 let object = json!({ "quotas": Vec::from_iter(quotas.iter().map(quota_json)) });
-                show(&server, &object, &table(&quotas, Style::of_stdout()))
+                show(&server, &object, &table(&quotas, Style::for_stdout()))
             }
             Err(error) => fail(&server, &error),
         },

@@ -88,7 +88,7 @@ pub fn open_for(
     let name = path.display().to_string();
     if is_directory(path) {
         let (store, position) = restore_points::find(path, when, keys, purpose)?;
-        return Ok(BackupFile::of_state(name, &store, position)?);
+        return Ok(BackupFile::from_state(name, &store, position)?);
     }
     if when.is_some() && (path == Path::new("-") || path.exists()) {
         let message = format!("{name} has only one moment; --to needs a directory of raftkv backup --follow");
@@ -104,11 +104,11 @@ pub fn open_for(
 /// The file at `path`, or standard input for `-`.
 fn input(path: &Path) -> Result<BackupInput, Refusal> {
     if path != Path::new("-") {
-        return Ok(BackupInput::of_file(path.display().to_string(), path)?);
+        return Ok(BackupInput::from_file(path.display().to_string(), path)?);
     }
     if io::stdin().is_terminal() {
         let message = "standard input is a terminal; name a file, or send one through a pipe".to_string();
         return Err(Refusal { code: "input", message });
     }
-    Ok(BackupInput::of_stream("standard input".to_string(), Box::new(io::stdin()))?)
+    Ok(BackupInput::from_stream("standard input".to_string(), Box::new(io::stdin()))?)
 }

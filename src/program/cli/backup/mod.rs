@@ -209,7 +209,7 @@ fn store(
     let mut attempt = |failed: &[String]| {
         // Before the image, so that a wrong path costs the cluster no work.
         let file = destination.open(args.if_exists())?;
-        let waiting = Waiting::of(client);
+        let waiting = Waiting::new(client);
         let mut download = Download::begin(client, failed)?;
         drop(waiting);
         let stored = match args.format {

@@ -22,11 +22,11 @@ pub fn print(result: &Result<Backup, BackupError>, as_json: bool, to_stdout: boo
             return exit;
         }
         (Ok(stored), false) if to_stdout => {
-            complain(&summary(stored, Style::of_stderr()));
+            complain(&summary(stored, Style::for_stderr()));
             return exit;
         }
         (Ok(stored), false) => {
-            let line = summary(stored, Style::of_stdout()) + "\n";
+            let line = summary(stored, Style::for_stdout()) + "\n";
             return output::confirm(emit(line.as_bytes()), &stored.to_string());
         }
         (Ok(stored), true) => backup_json(stored),

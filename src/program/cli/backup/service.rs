@@ -79,7 +79,7 @@ impl ServiceHost for CommandLineHost {
     }
 
     fn begin_waiting(&self, client: &Client) -> Box<dyn Any> {
-        Box::new(Waiting::of(client))
+        Box::new(Waiting::new(client))
     }
 
     fn begin_download(&self) -> Option<ProgressReporter> {

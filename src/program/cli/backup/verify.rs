@@ -79,7 +79,7 @@ fn say(BackupFile { name, image, etcd, .. }: &BackupFile, json: bool) -> Exit {
             "bytes": bytes,
         }));
     }
-    let style = Style::of_stdout();
+    let style = Style::for_stdout();
     let taken = style.date(head.taken_ms);
     let keys = counted(*records, "key", "keys");
     let line = format!(

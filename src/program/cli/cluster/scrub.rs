@@ -72,7 +72,7 @@ pub fn pass(client: &mut Client, until: Option<Instant>, json: bool) -> Exit {
     };
     let asked: Vec<NodeScrub> = cluster_status.nodes.into_iter().map(ask).collect();
     let client = &*client;
-    let of_failures = if json { Style::Pipe } else { Style::of_stderr() };
+    let of_failures = if json { Style::Pipe } else { Style::for_stderr() };
     let report = |asked: &NodeScrub| match finish(client, asked, until, of_failures) {
         Ok((status, damaged)) => {
             let mut problems = reports_of(&status, client.storage(&asked.address).ok().as_ref());
@@ -131,7 +131,7 @@ fn say(json: bool, asked: &NodeScrub, result: &ScrubResult) -> Exit {
         }))
     } else {
         messages.iter().for_each(|message| complain(&format!("node {}: {message}", status.id)));
-        emit(result.line(Style::of_stdout()).as_bytes())
+        emit(result.line(Style::for_stdout()).as_bytes())
     };
     said.max(result.verdict())
 }
@@ -149,7 +149,7 @@ impl ScrubResult {
     /// The problems count, too. A check does not report known damage again, such as an entry without any intact copy.
     fn verdict(&self) -> Exit {
         let passes = |problem: &ProblemReport| {
-            ProblemKind::of_code(&problem.code).is_some_and(|kind| kind.has(Consequence::PassesScrub))
+            ProblemKind::from_code(&problem.code).is_some_and(|kind| kind.has(Consequence::PassesScrub))
         };
         if self.damaged == 0 && self.problems.iter().all(passes) { Exit::Done } else { Exit::Refused }
     }

@@ -53,7 +53,7 @@ pub fn run(args: &SlowArgs) -> Exit {
     let printed = if args.server.answers.json {
         emit_json(&json!({ "nodes": lists.iter().map(node_json).collect::<Value>() }))
     } else {
-        emit(text(&lists, args.limit as usize, Style::of_stdout()).as_bytes())
+        emit(text(&lists, args.limit as usize, Style::for_stdout()).as_bytes())
     };
     let silent: Vec<(Exit, String)> = lists.iter().filter_map(why_silent).collect();
     if !args.server.answers.json {

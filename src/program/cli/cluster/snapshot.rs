@@ -91,7 +91,7 @@ fn say(json: bool, seen: &Seen, answer: &Result<TakenSnapshot, Error>) -> Exit {
             object["address"] = json!(seen.address);
             emit_json(&object)
         }
-        (false, Ok(taken)) => emit(line(&name(seen), taken, Style::of_stdout()).as_bytes()),
+        (false, Ok(taken)) => emit(line(&name(seen), taken, Style::for_stdout()).as_bytes()),
         (false, Err(error)) => {
             complain(&why(&name(seen), error));
             Exit::Done

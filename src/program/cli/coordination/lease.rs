@@ -118,7 +118,7 @@ fn show(server: &ServerArgs, request: &Request, absent: &NoTimeArgs) -> Exit {
     match server.client().call(request) {
         Ok(Outcome::TimeLeft { left: None, .. }) if absent.exit_status => Exit::Absent,
         Ok(Outcome::TimeLeft { left: Some(left), .. }) if !server.answers.json => {
-            emit(time_left_line(left, Style::of_stdout()).as_bytes())
+            emit(time_left_line(left, Style::for_stdout()).as_bytes())
         }
         Ok(outcome) => emit(&output::outcome(outcome, format(server))),
         Err(error) => failed(&error, format(server)),

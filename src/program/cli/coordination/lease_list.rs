@@ -22,7 +22,7 @@ use crate::output::{self, emit, emit_part};
 pub fn run(server: &ServerArgs) -> Exit {
     let mut client = server.client();
     let json = server.answers.json;
-    let style = Style::of_stdout();
+    let style = Style::for_stdout();
     let mut next_after = Some(LeaseId(0));
     let mut is_empty = true;
     while let Some(after) = next_after {

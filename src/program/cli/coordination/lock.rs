@@ -128,7 +128,7 @@ fn acquire(args: &LockArgs, interrupt: &Interrupt) -> Result<Lock, Exit> {
     let own = format!("process {} on {}", std::process::id(), rustix::system::uname().nodename().to_string_lossy());
     let value = bytes(args.value.clone().unwrap_or(own.into()));
     let (wait, began) = (args.wait.unwrap_or(Duration::MAX), Instant::now());
-    let queue = LockQueue::of_lock(args.name.as_bytes()).map_err(|error| user_command::not_run(&error))?;
+    let queue = LockQueue::for_lock(args.name.as_bytes()).map_err(|error| user_command::not_run(&error))?;
     let client = &mut args.server.client(interrupt);
     let mut holder = None;
     let mut retries = Retries::default();
@@ -175,7 +175,7 @@ fn run_command(args: &LockArgs, lock: &Lock, supervisor: Supervisor<'_>) -> Comm
         let kill_at = raftkv_clock::now() + lock.lease().time_left() - grace / 2;
         Deadlines { term_at: kill_at - grace, kill_at }
     };
-    let mut command = user_command::of(&args.command);
+    let mut command = user_command::from_words(&args.command);
     command.env("RAFTKV_FENCING", lock.fencing().to_string()).env("RAFTKV_LEASE", lock.lease().id().to_string());
     args.server.pass_to(&mut command);
     supervisor.run(&mut command, &Job::Locked(&deadlines))

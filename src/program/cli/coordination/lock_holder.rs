@@ -34,12 +34,13 @@ pub struct HolderArgs {
 
 pub fn run(client: &mut Client, name: &[u8], args: &HolderArgs) -> Exit {
     let format = if args.json { Format::Json } else { Format::Text };
-    let shown =
-        LockQueue::of_lock(name).and_then(|queue| queue.observe(client)).and_then(|observer| match observer.leader() {
+    let shown = LockQueue::for_lock(name).and_then(|queue| queue.observe(client)).and_then(|observer| {
+        match observer.leader() {
             _ if args.watch => follow(observer, format),
             None if args.exit_status => Ok(Exit::Absent),
             holder => Ok(emit(&line(holder, format))),
-        });
+        }
+    });
     shown.unwrap_or_else(|error| failed(&error, format))
 }
 

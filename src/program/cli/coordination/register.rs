@@ -91,7 +91,7 @@ fn register_and_run(args: &RegisterArgs) -> Result<ExitStatus, Exit> {
     let timeout = args.ttl.min(client.settings().timeout);
     client =
         client.sibling(ClientSettings { timeout, interrupt: Some(has_ended.clone()), ..client.settings().clone() });
-    let mut command = user_command::of(&args.command);
+    let mut command = user_command::from_words(&args.command);
     args.server.pass_to(&mut command);
     let (on_unregistered, unregistered) = mpsc::channel::<()>();
     let ended = std::thread::scope(|scope| {

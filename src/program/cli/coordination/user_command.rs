@@ -31,7 +31,7 @@ fn spawn(command: &mut Command) -> std::io::Result<Child> {
 }
 
 /// `words` are the program and its arguments. No shell reads them.
-pub fn of(words: &[OsString]) -> Command {
+pub fn from_words(words: &[OsString]) -> Command {
     let (program, arguments) = words.split_first().expect("the caller has a command");
     let mut command = Command::new(program);
     command.args(arguments);

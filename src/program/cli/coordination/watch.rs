@@ -214,7 +214,7 @@ impl Delivery<'_> {
         if self.commands.is_interrupted() {
             return ControlFlow::Break(Exit::Refused.into());
         }
-        let mut command = user_command::of(&self.args.command);
+        let mut command = user_command::from_words(&self.args.command);
         self.args.server.list.pass_to(&mut command);
         // The address of a removed member may be dead, or belong to another cluster by now.
         if let Some(addresses) = watcher.replaced_addresses() {

@@ -213,7 +213,7 @@ fn check_others_are_gone(survivor: &RecoveredState, old: &Identity) -> Result<()
 /// Prints what the survivor has, and what may be missing.
 fn show(survivor: &RecoveredState, old: &Identity) {
     let about = &survivor.about;
-    let style = Style::of_stderr();
+    let style = Style::for_stderr();
     let written = survivor.written_ms.map_or("unknown".to_string(), |ms| {
         format!("{} ({}); a start of the node counts, too", style.date(ms), style.ago(ms, SystemTime::now()))
     });

@@ -77,7 +77,7 @@ mod tests {
             ("--cipher-suites=AES", "unknown name"),
             ("--tls-max-version=TLS1.2 --cipher-suites=TLS_RSA_WITH_RC4_128_SHA", "has none"),
         ] {
-            assert!(protocols(&Flags::of(flags)).unwrap_err().contains(expected), "{flags}");
+            assert!(protocols(&Flags::from_line(flags)).unwrap_err().contains(expected), "{flags}");
         }
     }
 }

@@ -136,7 +136,7 @@ fn output_names(flags: &Flags) -> BTreeSet<&str> {
 fn open_output(name: &str, data_dir: &Path) -> Result<LogOutput, String> {
     match name {
         "stderr" => Ok(LogOutput { stream: Box::new(io::stderr()), reader: journal::stderr_reader() }),
-        "stdout" => Ok(LogOutput { stream: Box::new(io::stdout()), reader: Reader::of(io::stdout().as_fd()) }),
+        "stdout" => Ok(LogOutput { stream: Box::new(io::stdout()), reader: Reader::from_stream(io::stdout().as_fd()) }),
         _ => match open_file(output_path(name), data_dir) {
             Ok(file) => Ok(LogOutput { stream: Box::new(file), reader: Reader::Other }),
             Err(error) => Err(unusable_output(name, &error)),

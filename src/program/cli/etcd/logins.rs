@@ -114,7 +114,7 @@ mod tests {
             ("--auth-token jwt,priv-key=Cargo.toml,sign-method=HS256", Some(300)),
             ("--auth-token jwt,priv-key=Cargo.toml,sign-method=HS256,ttl=10m", Some(600)),
         ] {
-            let rules = token_rules(&Flags::of(line)).unwrap();
+            let rules = token_rules(&Flags::from_line(line)).unwrap();
             assert_eq!(rules.lifetime, seconds.map(Duration::from_secs), "{line}");
             assert_eq!(rules.key.is_some(), line.contains("jwt"));
         }
@@ -132,10 +132,13 @@ mod tests {
             ("jwt,priv-key=Cargo.toml,ttl=1s,ttl=2s", "once"),
             ("jwt,priv-key=Cargo.toml,ttl=1", "with a unit"),
         ] {
-            assert!(token_rules(&Flags::of(&format!("--auth-token={value}"))).unwrap_err().contains(said), "{value}");
+            assert!(
+                token_rules(&Flags::from_line(&format!("--auth-token={value}"))).unwrap_err().contains(said),
+                "{value}"
+            );
         }
-        assert!(check_hash_cost(&Flags::of("--bcrypt-cost 11")).is_err());
-        assert!(check_hash_cost(&Flags::of("--bcrypt-cost 4")).is_ok());
-        assert!(check_hash_cost(&Flags::of("--bcrypt-cost 32")).is_ok());
+        assert!(check_hash_cost(&Flags::from_line("--bcrypt-cost 11")).is_err());
+        assert!(check_hash_cost(&Flags::from_line("--bcrypt-cost 4")).is_ok());
+        assert!(check_hash_cost(&Flags::from_line("--bcrypt-cost 32")).is_ok());
     }
 }

@@ -76,7 +76,7 @@ fn flag_or_variable(option: NodeOption) -> String {
         Some(flag) => flag.to_string(),
         None if FROM_VARIABLES.contains(&option.long()) => variable_of(option.long()),
         // etcd has a flag of the same name.
-        None => OptionNames::OF_NODE.of(option),
+        None => OptionNames::OF_NODE.name(option),
     }
 }
 
@@ -142,7 +142,7 @@ mod tests {
             ("--heartbeat-interval 1 --election-timeout 5", [1, 5, 10, 5010]),
             ("--heartbeat-interval 1000 --election-timeout 5000", [1000, 5000, 10_000, 15_000]),
         ] {
-            let tuning = read(&Flags::of(line)).unwrap().settings().unwrap().tuning;
+            let tuning = read(&Flags::from_line(line)).unwrap().settings().unwrap().tuning;
             let times =
                 [tuning.heartbeat, tuning.election_timeout_min, tuning.election_timeout_max, tuning.request_timeout];
             assert_eq!(times.map(|time| time.as_millis()), expected_ms, "{line}");
@@ -151,9 +151,9 @@ mod tests {
 
     #[test]
     fn a_message_names_the_flag_or_the_variable_instead_of_an_option() {
-        assert_eq!(OPTION_NAMES.of(NodeOption::Listen), "--listen-peer-urls");
-        assert_eq!(OPTION_NAMES.of(NodeOption::NetThreads), "RAFTKV_NODE_NET_THREADS");
-        let args = read(&Flags::of("--heartbeat-interval 600")).unwrap();
+        assert_eq!(OPTION_NAMES.name(NodeOption::Listen), "--listen-peer-urls");
+        assert_eq!(OPTION_NAMES.name(NodeOption::NetThreads), "RAFTKV_NODE_NET_THREADS");
+        let args = read(&Flags::from_line("--heartbeat-interval 600")).unwrap();
         let said = args.settings().unwrap_err().sentence;
         assert!(
             said.starts_with("--heartbeat-interval 600 must be 1 to 500 (half of --election-timeout 1000)"),
@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn only_an_option_that_is_also_a_flag_of_etcd_keeps_its_name() {
-        let keeps_name = |option: &&NodeOption| OPTION_NAMES.of(**option) == OptionNames::OF_NODE.of(**option);
+        let keeps_name = |option: &&NodeOption| OPTION_NAMES.name(**option) == OptionNames::OF_NODE.name(**option);
         assert_eq!(Vec::from_iter(NodeOption::ALL.iter().filter(keeps_name)), [&NodeOption::MaxTxnOps]);
     }
 }

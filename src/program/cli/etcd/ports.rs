@@ -248,8 +248,9 @@ mod tests {
 
     #[test]
     fn the_schemes_of_an_address_decide_its_tls_and_its_hosts() {
-        let flags =
-            Flags::of("--listen-client-urls http://[::1]:1,https://[::1]:2,http://[::1]:3,https://[::1]:3,unix://a:1");
+        let flags = Flags::from_line(
+            "--listen-client-urls http://[::1]:1,https://[::1]:2,http://[::1]:3,https://[::1]:3,unix://a:1",
+        );
         let all = endpoints(&flags, Some(TlsMode::Required)).unwrap();
         let modes: Vec<_> = all.iter().map(|endpoint| endpoint.tls_mode).collect();
         assert_eq!(modes, [None, Some(TlsMode::Required), Some(TlsMode::Optional), None]);
@@ -262,14 +263,15 @@ mod tests {
 
     #[test]
     fn two_flags_cannot_share_an_address() {
-        let flags = Flags::of("--listen-client-urls http://localhost:1 --listen-metrics-urls http://127.0.0.1:1");
+        let flags =
+            Flags::from_line("--listen-client-urls http://localhost:1 --listen-metrics-urls http://127.0.0.1:1");
         assert!(endpoints(&flags, None).unwrap_err().contains("both name"));
     }
 
     #[test]
     fn the_defaults_admit_no_other_site_and_the_limit_on_streams_can_only_fall() {
         for (count, streams_max) in [(3, 3), (0, GRPC_STREAMS_MAX), (u32::MAX, GRPC_STREAMS_MAX)] {
-            let flags = Flags::of(&format!("--max-concurrent-streams {count}"));
+            let flags = Flags::from_line(&format!("--max-concurrent-streams {count}"));
             let rules = endpoints(&flags, None).unwrap()[0].rules(&flags);
             assert_eq!((rules.streams_max, rules.hosts, rules.origins.len()), (streams_max, HostRule::OwnForPages, 0));
         }
@@ -277,7 +279,7 @@ mod tests {
 
     #[test]
     fn peer_urls_need_tcp_and_one_scheme() {
-        let addresses = |urls| peer_addresses(&Flags::of(&format!("--listen-peer-urls {urls}")));
+        let addresses = |urls| peer_addresses(&Flags::from_line(&format!("--listen-peer-urls {urls}")));
         assert_eq!(addresses("http://localhost:1,http://192.0.2.1:1").unwrap(), ["192.0.2.1:1", "127.0.0.1:1"]);
         assert!(addresses("unix://a:1").unwrap_err().contains("only by TCP"));
         assert!(addresses("http://localhost:1,https://localhost:2").unwrap_err().contains("use one scheme"));

@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn a_quota_of_zero_is_the_default_and_only_a_chosen_quota_is_compared_with_the_memory() {
-        let flags = [0, -1, 1, 5000].map(|bytes| Flags::of(&format!("--quota-backend-bytes={bytes}")));
+        let flags = [0, -1, 1, 5000].map(|bytes| Flags::from_line(&format!("--quota-backend-bytes={bytes}")));
         assert_eq!(flags.each_ref().map(quota_bytes), [Some(2 << 30), None, Some(1), Some(5000)]);
         assert_eq!(flags.map(|flags| memory_warning(&flags, Some(1000)).is_some()), [false, false, false, true]);
     }
@@ -127,7 +127,8 @@ mod tests {
     #[test]
     fn the_retention_is_read_as_etcd_reads_it() {
         let read = |mode: &str, retention: &str| {
-            let flags = Flags::of(&format!("--auto-compaction-mode={mode} --auto-compaction-retention={retention}"));
+            let flags =
+                Flags::from_line(&format!("--auto-compaction-mode={mode} --auto-compaction-retention={retention}"));
             auto_compaction(&flags, &mut Vec::new())
         };
         for (retention, seconds) in [("2", 7200), ("010", 36_000), ("1h30m", 5400), ("0.5m", 30)] {
@@ -146,12 +147,13 @@ mod tests {
     fn a_value_beyond_its_limit_gets_that_limit_and_a_warning() {
         let mut warnings = Vec::new();
         let usual = CallLimits { progress_interval: DEFAULT_PROGRESS_INTERVAL, ..CallLimits::default() };
-        assert_eq!(call_limits(&Flags::of("--watch-progress-notify-interval=0"), &mut warnings), Ok(usual));
-        let flags = Flags::of("--max-txn-ops=9999 --max-request-bytes=33554432 --watch-progress-notify-interval=1ms");
+        assert_eq!(call_limits(&Flags::from_line("--watch-progress-notify-interval=0"), &mut warnings), Ok(usual));
+        let flags =
+            Flags::from_line("--max-txn-ops=9999 --max-request-bytes=33554432 --watch-progress-notify-interval=1ms");
         let expected = CallLimits { txn_operations_max: 4096, progress_interval: PROGRESS_INTERVAL_MIN, ..usual };
         assert_eq!(call_limits(&flags, &mut warnings), Ok(expected));
         assert_eq!(warnings.len(), 3, "{warnings:?}");
-        let closed = call_limits(&Flags::of("--max-request-bytes=0 --max-txn-ops=0"), &mut warnings);
+        let closed = call_limits(&Flags::from_line("--max-request-bytes=0 --max-txn-ops=0"), &mut warnings);
         assert_eq!(closed, Ok(CallLimits { txn_operations_max: 0, write_bytes_max: 0, ..usual }));
         assert_eq!(warnings.len(), 5, "{warnings:?}");
     }

@@ -38,7 +38,7 @@ pub struct ExportedFiles {
 
 impl ExportedFiles {
     /// A scan and an image are linearizable. So the command of a watch sees the change for which it runs.
-    pub fn of_cluster(client: &mut Client, prefix: &[u8]) -> Result<ExportedFiles, Failure> {
+    pub fn from_cluster(client: &mut Client, prefix: &[u8]) -> Result<ExportedFiles, Failure> {
         let (home, roles) = own::user(client)?.map(|user| (user.home, user.roles)).unwrap_or_default();
         let stored_prefix = [&home, prefix].concat();
         let mut files = ExportedFiles { revision: Revision::ZERO, stored_prefix, contents: BTreeMap::new() };
@@ -75,7 +75,10 @@ impl ExportedFiles {
         Ok(())
     }
 
-    pub fn of_backup(BackupFile { name, mut image, .. }: BackupFile, prefix: &[u8]) -> Result<ExportedFiles, Failure> {
+    pub fn from_backup(
+        BackupFile { name, mut image, .. }: BackupFile,
+        prefix: &[u8],
+    ) -> Result<ExportedFiles, Failure> {
         let mut files = ExportedFiles {
             revision: image.about().revision,
             stored_prefix: prefix.to_vec(),

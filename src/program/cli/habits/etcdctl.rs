@@ -128,7 +128,7 @@ fn with_unit(ttl: &str) -> String {
 
 /// The command `name` with the typed words.
 fn with_same_words(name: &[&str], typed: &mut Typed) -> Suggestion {
-    let mut words = Suggestion::of(name).words;
+    let mut words = Suggestion::from_words(name).words;
     words.extend_from_slice(&typed.words);
     as_own_command(words, typed)
 }
@@ -147,7 +147,7 @@ fn get(typed: &mut Typed) -> Vec<Suggestion> {
         typed.add_own("--limit", Some(&limit));
     }
     let key = typed.word_or(0, "KEY");
-    let mut list = Suggestion::of(&["list"]);
+    let mut list = Suggestion::from_words(&["list"]);
     if typed.take_flag("--prefix") {
         typed.loses_input |= typed.words.len() > 1;
         list.push(&[&key]);
@@ -178,7 +178,10 @@ fn get(typed: &mut Typed) -> Vec<Suggestion> {
         list.push(&["--values"]);
     }
     if list.purpose.is_some() && !typed.has_foreign_syntax {
-        return vec![Suggestion::of(&["get", &typed.words.join(" ")]).with_purpose("for one key with a space"), list];
+        return vec![
+            Suggestion::from_words(&["get", &typed.words.join(" ")]).with_purpose("for one key with a space"),
+            list,
+        ];
     }
     vec![list]
 }
@@ -204,7 +207,7 @@ fn put(typed: &mut Typed) -> Vec<Suggestion> {
     }
     match &typed.words[..] {
         [key] if typed.after_dashes.is_empty() => {
-            vec![Suggestion::of(&["put", key, "-"]).with_purpose("to read the value from standard input")]
+            vec![Suggestion::from_words(&["put", key, "-"]).with_purpose("to read the value from standard input")]
         }
         [_, _, option, ..] if ["ex", "px", "nx", "xx"].contains(&option.to_lowercase().as_str()) => {
             redis_cli::set(typed)
@@ -222,26 +225,26 @@ fn delete(typed: &mut Typed) -> Vec<Suggestion> {
             return Vec::new();
         }
         typed.loses_input |= typed.words.len() > 1;
-        return vec![Suggestion::of(&["delete", "--prefix", &key])];
+        return vec![Suggestion::from_words(&["delete", "--prefix", &key])];
     }
     if typed.take_flag("--from-key") {
         typed.note("raftkv delete needs the end of a range: --before names the first key that stays");
         return Vec::new();
     }
-    let range = Suggestion::of(&["delete", &key, "--before", &typed.word_or(1, "END")])
+    let range = Suggestion::from_words(&["delete", &key, "--before", &typed.word_or(1, "END")])
         .with_purpose("for the whole range between the keys, as in etcdctl");
     typed.loses_input |= typed.words.iter().any(String::is_empty);
     if typed.take_flag("--range") || (typed.origin == Origin::Etcdctl && typed.words.len() > 1) {
         typed.loses_input |= typed.words.len() != 2;
         return vec![range];
     }
-    let first = Suggestion::of(&["delete", &key]);
+    let first = Suggestion::from_words(&["delete", &key]);
     if typed.words.len() < 2 {
         return vec![first];
     }
     let mut suggestions = vec![first.with_purpose("for the first key")];
     for next in &typed.words[1..] {
-        suggestions.push(Suggestion::of(&["delete", next]).with_purpose("for the next key"));
+        suggestions.push(Suggestion::from_words(&["delete", next]).with_purpose("for the next key"));
     }
     if typed.words.len() == 2 && typed.command[0] == "del" && typed.origin != Origin::RedisCli {
         suggestions.push(range);
@@ -273,11 +276,11 @@ fn watch(typed: &mut Typed) -> Vec<Suggestion> {
             if !typed.has_foreign_syntax && typed.after_dashes.is_empty() {
                 typed.note(&format!("to run a command for each change, write -- before it: -- {end}"));
             }
-            vec![Suggestion::of(&["watch", key, "--before", end]).with_purpose("for a range of keys")]
+            vec![Suggestion::from_words(&["watch", key, "--before", end]).with_purpose("for a range of keys")]
         }
         [key] if !is_prefix && typed.may_be_etcdctl() && !typed.has_option("--before") => {
             typed.take_flag("--key");
-            vec![Suggestion::of(&["watch", "--key", key])]
+            vec![Suggestion::from_words(&["watch", "--key", key])]
         }
         _ => vec![with_same_words(&["watch"], typed)],
     }
@@ -314,7 +317,7 @@ fn transaction(typed: &mut Typed) -> Vec<Suggestion> {
 }
 
 fn grant_lease(typed: &mut Typed) -> Vec<Suggestion> {
-    vec![Suggestion::of(&["lease", "grant", &with_unit(&typed.word_or(0, "TIME"))])]
+    vec![Suggestion::from_words(&["lease", "grant", &with_unit(&typed.word_or(0, "TIME"))])]
 }
 
 fn keep_lease(typed: &mut Typed) -> Vec<Suggestion> {
@@ -326,7 +329,7 @@ fn keep_lease(typed: &mut Typed) -> Vec<Suggestion> {
         ));
         return Vec::new();
     }
-    vec![Suggestion::of(&["lease", "keep", &id])]
+    vec![Suggestion::from_words(&["lease", "keep", &id])]
 }
 
 fn peer_address(typed: &mut Typed) -> Option<String> {
@@ -348,12 +351,12 @@ fn add_member(typed: &mut Typed) -> Vec<Suggestion> {
     let Some(address) = peer_address(typed) else { return vec![with_same_words(&["member", "add"], typed)] };
     typed.loses_input |= typed.words.len() > 1;
     typed.note("ID is a number that you choose; for a node that runs as etcd, keep using etcdctl member add");
-    vec![Suggestion::of(&["member", "add", &format!("ID={address}")])]
+    vec![Suggestion::from_words(&["member", "add", &format!("ID={address}")])]
 }
 
 fn move_member(typed: &mut Typed) -> Vec<Suggestion> {
     let address = peer_address(typed).unwrap_or_else(|| "HOST:PORT".to_string());
-    vec![Suggestion::of(&["member", "move", &member_id(&typed.word_or(0, "ID"), typed), &address])]
+    vec![Suggestion::from_words(&["member", "move", &member_id(&typed.word_or(0, "ID"), typed), &address])]
 }
 
 fn restore(typed: &mut Typed) -> Vec<Suggestion> {
@@ -368,7 +371,7 @@ fn restore(typed: &mut Typed) -> Vec<Suggestion> {
     }
     typed.note("raftkv restore makes a cluster of one node, which the others then join; see raftkv manual backups");
     typed.note("for nodes that run as etcd, keep using etcdutl snapshot restore; see raftkv manual runbooks");
-    vec![Suggestion::of(&["restore", &typed.word_or(0, "FILE")])]
+    vec![Suggestion::from_words(&["restore", &typed.word_or(0, "FILE")])]
 }
 
 /// The name in `NAME` or `NAME:PASSWORD`. A further word may be a password too, so no tip repeats it.
@@ -384,23 +387,23 @@ fn user_name(typed: &mut Typed) -> String {
 fn add_user(typed: &mut Typed) -> Vec<Suggestion> {
     // Without a password, the colon is a part of the name.
     typed.loses_input |= typed.has_option("--no-password") && typed.word_or(0, "USER").contains(':');
-    vec![Suggestion::of(&["user", "add", &user_name(typed)])]
+    vec![Suggestion::from_words(&["user", "add", &user_name(typed)])]
 }
 
 fn change_password(typed: &mut Typed) -> Vec<Suggestion> {
     // The colon may be a part of the name. The shortened name would then change another user's password.
     typed.loses_input |= typed.word_or(0, "USER").contains(':');
-    vec![Suggestion::of(&["user", "password", &user_name(typed)])]
+    vec![Suggestion::from_words(&["user", "password", &user_name(typed)])]
 }
 
 fn grant_permission(typed: &mut Typed) -> Vec<Suggestion> {
     let right = typed.words.get(1).map_or("RIGHT".to_string(), |right| right.to_lowercase());
-    let grant = Suggestion::of(&["role", "grant", &typed.word_or(0, "ROLE"), &right]);
+    let grant = Suggestion::from_words(&["role", "grant", &typed.word_or(0, "ROLE"), &right]);
     vec![with_rule_keys(grant, typed, 2)]
 }
 
 fn revoke_permission(typed: &mut Typed) -> Vec<Suggestion> {
-    let revoke = Suggestion::of(&["role", "revoke", &typed.word_or(0, "ROLE")]);
+    let revoke = Suggestion::from_words(&["role", "revoke", &typed.word_or(0, "ROLE")]);
     vec![with_rule_keys(revoke, typed, 1)]
 }
 

@@ -86,7 +86,7 @@ struct Suggestion {
 }
 
 impl Suggestion {
-    fn of(words: &[&str]) -> Suggestion {
+    fn from_words(words: &[&str]) -> Suggestion {
         Suggestion { purpose: None, words: words.iter().map(ToString::to_string).collect() }
     }
 

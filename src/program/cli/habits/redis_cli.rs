@@ -118,10 +118,10 @@ pub const HABITS: &[Habit] = &[
 pub fn without_equivalent(typed: &mut Typed) -> Vec<Suggestion> {
     let Some(name) = typed.words.first().map(|name| name.to_uppercase()) else {
         if typed.take_flag("-v") {
-            return vec![Suggestion::of(&["--version"])];
+            return vec![Suggestion::from_words(&["--version"])];
         }
         // Without a command, redis-cli opens a prompt.
-        return if typed.has_foreign_syntax { vec![Suggestion::of(&["client"])] } else { Vec::new() };
+        return if typed.has_foreign_syntax { vec![Suggestion::from_words(&["client"])] } else { Vec::new() };
     };
     match support_of(name.as_bytes()) {
         Some(Support::Supported) => typed.note(&format!(
@@ -142,7 +142,7 @@ pub fn with_unit(time: &str, unit: &str, typed: &mut Typed) -> String {
 }
 
 pub fn set(typed: &mut Typed) -> Vec<Suggestion> {
-    let mut put = Suggestion::of(&["put"]);
+    let mut put = Suggestion::from_words(&["put"]);
     let mut words = typed.words.iter().skip(2).map(|word| word.to_lowercase()).collect::<Vec<_>>().into_iter();
     while let Some(word) = words.next() {
         match word.as_str() {
@@ -177,7 +177,7 @@ pub fn set(typed: &mut Typed) -> Vec<Suggestion> {
 fn subtract(typed: &mut Typed) -> Vec<Suggestion> {
     let amount = typed.word_or(1, "AMOUNT");
     let negated = amount.strip_prefix('-').map_or(format!("-{amount}"), str::to_string);
-    vec![Suggestion::of(&["add", &typed.word_or(0, "KEY"), &negated])]
+    vec![Suggestion::from_words(&["add", &typed.word_or(0, "KEY"), &negated])]
 }
 
 fn keys(typed: &mut Typed) -> Vec<Suggestion> {
@@ -189,7 +189,7 @@ fn scan(typed: &mut Typed) -> Vec<Suggestion> {
     // Redis's SCAN begins with a cursor. The prompt's SCAN begins with a prefix, and prints the values too.
     if let Some(prefix) = typed.words.first().filter(|word| word.parse::<u64>().is_err()) {
         typed.loses_input |= typed.words.len() > 1;
-        return vec![Suggestion::of(&["list", "--values", prefix])];
+        return vec![Suggestion::from_words(&["list", "--values", prefix])];
     }
     // The count is only the size of a page.
     typed.take_value("--count");
@@ -212,9 +212,9 @@ fn list(pattern: &str, typed: &mut Typed) -> Suggestion {
     }
     if prefix.is_empty() {
         typed.note(ABOUT_DATABASES);
-        return Suggestion::of(&["list"]);
+        return Suggestion::from_words(&["list"]);
     }
-    Suggestion::of(&["list", prefix])
+    Suggestion::from_words(&["list", prefix])
 }
 
 /// The command as it was typed, if it is one of raftkv's own.
@@ -225,7 +225,7 @@ fn unchanged(typed: &mut Typed) -> Vec<Suggestion> {
 
 /// Redis's `ROLE` has no arguments, and raftkv's needs a subcommand.
 fn role(typed: &mut Typed) -> Vec<Suggestion> {
-    if typed.words.is_empty() { vec![Suggestion::of(&["status"])] } else { unchanged(typed) }
+    if typed.words.is_empty() { vec![Suggestion::from_words(&["status"])] } else { unchanged(typed) }
 }
 
 /// Redis's `CLIENT` takes a subcommand, which raftkv's would take for the name of a node.

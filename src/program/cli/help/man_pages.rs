@@ -49,7 +49,7 @@ fn page(command: &Command) -> io::Result<ManPage> {
     man.render(&mut rendered)?;
     let mut roff = String::from_utf8_lossy(&rendered).replacen(".SH NAME\n", &format!("{PLAIN_LAYOUT}.SH NAME\n"), 1);
     let (examples, others): (Vec<Block>, _) =
-        notes::of(command).into_iter().partition(|block| matches!(block, Block::Examples(_)));
+        notes::for_command(command).into_iter().partition(|block| matches!(block, Block::Examples(_)));
     for (title, blocks) in [("NOTES", others), ("EXAMPLES", examples)] {
         if !blocks.is_empty() {
             roff += &format!(".SH {title}\n");

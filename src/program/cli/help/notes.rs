@@ -42,7 +42,7 @@ pub struct Row {
     pub lines: Vec<String>,
 }
 
-pub fn of(command: &Command) -> Vec<Block> {
+pub fn for_command(command: &Command) -> Vec<Block> {
     parse(&command.get_after_help().map(ToString::to_string).unwrap_or_default())
 }
 

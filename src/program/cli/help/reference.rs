@@ -101,7 +101,7 @@ fn section(command: &Command, shared: &SharedEntries) -> String {
         let names: Vec<&str> = common.iter().filter_map(|entry| entry.syntax.split(' ').next()).collect();
         text += &format!("\n[Common options](#common-options): `{}`.\n", names.join("`, `"));
     }
-    text.extend(notes::of(command).iter().map(block_markdown));
+    text.extend(notes::for_command(command).iter().map(block_markdown));
     text
 }
 

@@ -49,7 +49,7 @@ pub fn print(arguments: &[OsString]) -> i32 {
 /// `arguments` must ask for help.
 pub fn render(arguments: &[OsString], width: usize) -> Help {
     let program = Arguments::command();
-    let blocks = notes::of(asked_about(&program, arguments));
+    let blocks = notes::for_command(asked_about(&program, arguments));
     let template = program_template(program.clone(), width);
     let parser = with_short_help(own_options_first(notes::removed(program))).help_template(template).term_width(width);
     let options = parser.try_get_matches_from(arguments).expect_err("these arguments ask for help");

@@ -25,7 +25,7 @@ fn full_name(command: &Command) -> &str {
 
 fn examples_of(command: &Command) -> Vec<Example> {
     let examples = |block| if let Block::Examples(examples) = block { examples } else { Vec::new() };
-    notes::of(command).into_iter().flat_map(examples).collect()
+    notes::for_command(command).into_iter().flat_map(examples).collect()
 }
 
 fn help_text(line: &str, width: usize) -> String {

@@ -75,7 +75,7 @@ pub struct Lines {
 
 impl Lines {
     /// Starts to read `input`, whose lines are commands.
-    pub fn of(input: impl Read + Send + 'static) -> io::Result<Lines> {
+    pub fn from_reader(input: impl Read + Send + 'static) -> io::Result<Lines> {
         Lines::start(Content::Puts, LINE_BYTES_MAX, input)
     }
 
@@ -236,7 +236,7 @@ mod tests {
     use super::*;
 
     fn all(input: impl Read + Send + 'static) -> Vec<(u64, Next)> {
-        let mut lines = Lines::of(input).unwrap();
+        let mut lines = Lines::from_reader(input).unwrap();
         let mut found = Vec::new();
         loop {
             match lines.next(Wait::ForLine).unwrap() {
@@ -297,7 +297,7 @@ mod tests {
     fn the_caller_need_not_wait_for_the_next_line() {
         let (reader, mut writer) = io::pipe().unwrap();
         writer.write_all(b"a\nb").unwrap();
-        let mut lines = Lines::of(reader).unwrap();
+        let mut lines = Lines::from_reader(reader).unwrap();
         assert_eq!(lines.next(Wait::ForLine).unwrap(), line("a"));
         assert_eq!(lines.next(Wait::No).unwrap(), Next::Nothing);
         writer.write_all(b"c\n").unwrap();

@@ -39,7 +39,7 @@ pub struct DeletedRange {
 
 impl DeletedRange {
     /// `None`: the write has run no range delete.
-    pub fn of(request: &Request, outcome: &Outcome) -> Option<DeletedRange> {
+    pub fn new(request: &Request, outcome: &Outcome) -> Option<DeletedRange> {
         let (Request::Transaction(transaction), Outcome::Transaction(result)) = (request.unnumbered(), outcome) else {
             return None;
         };
@@ -65,7 +65,7 @@ impl DeletedRange {
             warn_about_pattern(prefix);
         }
         let has_warned = self.warn_about_dropped_values(client);
-        if !has_warned && self.count >= LARGE_KEYS_MIN && Style::of_stderr() == Style::Terminal {
+        if !has_warned && self.count >= LARGE_KEYS_MIN && Style::for_stderr() == Style::Terminal {
             complain(&self.way_back(prefix));
         }
     }

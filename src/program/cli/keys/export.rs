@@ -159,8 +159,8 @@ fn export_folder(path: &Path, args: &ExportArgs) -> Exit {
     let opened = backup.map_err(Failure::from).and_then(|backup| Ok((backup, export.lock()?)));
     run_interruptible(opened, args.json, |(backup, folder), interrupt| {
         let files = match backup {
-            Some(backup) => ExportedFiles::of_backup(backup, prefix)?,
-            None => ExportedFiles::of_cluster(&mut args.servers.client(interrupt), prefix)?,
+            Some(backup) => ExportedFiles::from_backup(backup, prefix)?,
+            None => ExportedFiles::from_cluster(&mut args.servers.client(interrupt), prefix)?,
         };
         export.write(&folder, &files)
     })
@@ -233,7 +233,7 @@ fn unwritten(error: &io::Error, destination: &Destination) -> Exit {
 }
 
 fn report(args: &ExportArgs, destination: &Destination, keys: u64, bytes: u64, revision: Revision) -> Exit {
-    let style = if destination.shares_stdout() { Style::of_stderr() } else { Style::of_stdout() };
+    let style = if destination.shares_stdout() { Style::for_stderr() } else { Style::for_stdout() };
     let file = destination.name();
     let count = counted(keys, "key", "keys");
     let size = style.size(bytes);
@@ -304,7 +304,7 @@ impl Text<'_> {
     ) -> Result<Revision, ExportError> {
         let is_part = !prefix.is_empty();
         let mut client = args.servers.client(interrupt);
-        let waiting = Waiting::of(&client);
+        let waiting = Waiting::new(&client);
         if own::lacks_right_to_images(&mut client)? {
             drop(waiting);
             return self.write_scan(&mut client, &prefix);

@@ -12,7 +12,7 @@ use crate::output::readable::{self, Style};
 
 /// Call this before the put, and print the warning after its success.
 pub fn warning_for_put(client: &mut Client, key: &Bytes, lifetime: Option<Lifetime>) -> Result<Option<String>, Error> {
-    if lifetime.is_some() || Style::of_stdout() == Style::Pipe || Style::of_stderr() == Style::Pipe {
+    if lifetime.is_some() || Style::for_stdout() == Style::Pipe || Style::for_stderr() == Style::Pipe {
         return Ok(None);
     }
     Ok(read_for_warning(client, |reader| time_left(reader, key))?.flatten().map(warning))

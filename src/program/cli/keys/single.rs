@@ -195,7 +195,7 @@ pub(super) fn write_and_note_deletes(
 ) -> (Exit, Option<DeletedRange>) {
     let (sent, deleted) = (request.as_ref().ok().cloned(), Cell::new(None));
     let exit = write(server, trace, request, form, |outcome| {
-        deleted.set(sent.as_ref().and_then(|request| DeletedRange::of(request, outcome)));
+        deleted.set(sent.as_ref().and_then(|request| DeletedRange::new(request, outcome)));
         is_absent(outcome)
     });
     (exit, deleted.into_inner())

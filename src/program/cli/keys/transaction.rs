@@ -68,7 +68,7 @@ fn wrong(message: impl Into<String>) -> Error {
 /// Returns the request, or [`LineCommand::Aborted`].
 fn read_input() -> Result<LineCommand, Error> {
     let unreadable = |error: io::Error| wrong(format!("standard input can't be read: {error}"));
-    let mut lines = Lines::of(TypedLines::new(io::stdin(), Discard::UntilEnd)).map_err(unreadable)?;
+    let mut lines = Lines::from_reader(TypedLines::new(io::stdin(), Discard::UntilEnd)).map_err(unreadable)?;
     let mut text = TransactionText::default();
     let mut blocks = EtcdctlBlocks::default();
     loop {

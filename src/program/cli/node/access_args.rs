@@ -57,16 +57,17 @@ impl AccessArgs {
         more.audit_scope = match (&self.audit_log, self.audit_writes) {
             (None, true) => {
                 let why =
-                    format!("{} needs {} FILE", names.of(NodeOption::AuditWrites), names.of(NodeOption::AuditLog));
-                return Err(OptionsError::of(NodeOption::AuditWrites, why));
+                    format!("{} needs {} FILE", names.name(NodeOption::AuditWrites), names.name(NodeOption::AuditLog));
+                return Err(OptionsError::from_sentence(NodeOption::AuditWrites, why));
             }
             (None, false) => AuditScope::Nothing,
             (Some(_), false) => AuditScope::Access,
             (Some(_), true) => AuditScope::AccessAndWrites,
         };
         more.interpreter = INTERPRETER.filter(|_| self.scripts);
-        more.rescue_password =
-            self.rescue_password(names).map_err(|why| OptionsError::of(NodeOption::RescuePasswordFile, why))?;
+        more.rescue_password = self
+            .rescue_password(names)
+            .map_err(|why| OptionsError::from_sentence(NodeOption::RescuePasswordFile, why))?;
         more.root_password = self.root_password().map_err(|why| OptionsError::new(&["root-password-file"], why))?;
         Ok(())
     }
@@ -82,7 +83,7 @@ impl AccessArgs {
 
     fn rescue_password(&self, names: OptionNames) -> Result<Option<Secret>, String> {
         let Some(path) = &self.rescue_password_file else { return Ok(None) };
-        let option = names.of(NodeOption::RescuePasswordFile);
+        let option = names.name(NodeOption::RescuePasswordFile);
         let password = secrets::from_file(path, &option)?;
         if !(RESCUE_PASSWORD_BYTES_MIN..=PASSWORD_BYTES_MAX).contains(&password.expose().len()) {
             return Err(format!(
@@ -110,7 +111,7 @@ impl AccessArgs {
             AuditLog::open(path, settings.id)
         });
         let log = opened.map_err(|error| {
-            OptionsError::of(NodeOption::AuditLog, audit_log_error(path, &error, more.option_names))
+            OptionsError::from_sentence(NodeOption::AuditLog, audit_log_error(path, &error, more.option_names))
         })?;
         let log = Arc::new(log);
         more.audit_sink = Some(Arc::clone(&log) as Arc<dyn AuditSink>);
@@ -119,7 +120,7 @@ impl AccessArgs {
 }
 
 fn audit_log_error(path: &Path, error: &std::io::Error, names: OptionNames) -> String {
-    let option = names.of(NodeOption::AuditLog);
+    let option = names.name(NodeOption::AuditLog);
     let is_denied = error.kind() == std::io::ErrorKind::PermissionDenied && path.is_file();
     let repair = is_denied.then(|| explain_denial(path, path)).flatten();
     let advice = repair.as_deref().unwrap_or("name a file in a folder that this user may write");

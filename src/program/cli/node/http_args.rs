@@ -76,7 +76,7 @@ impl HttpArgs {
             (NodeOption::HttpConnectionsMax, self.connections_max() != HTTP_CONNECTIONS_MAX),
         ];
         let (option, _) = given.into_iter().find(|(_, is_given)| *is_given && self.http.is_none())?;
-        Some(format!("{} has no effect without {}", names.of(option), names.of(NodeOption::Http)))
+        Some(format!("{} has no effect without {}", names.name(option), names.name(NodeOption::Http)))
     }
 
     /// Binds the port, and takes its share of the open files from `settings`.
@@ -113,7 +113,7 @@ impl HttpArgs {
                 "the limit on open files allows only {connections_max} of the {} connections in {}; raise it by {} \
                  (ulimit -n)",
                 self.connections_max(),
-                names.of(NodeOption::HttpConnectionsMax),
+                names.name(NodeOption::HttpConnectionsMax),
                 descriptors_for(self.connections_max(), settings.net.connections_max) - descriptors
             ));
         }
@@ -121,7 +121,7 @@ impl HttpArgs {
         if left < settings.net.connections_max {
             settings.warnings.push(format!(
                 "with {}, the limit on open files leaves {left} connections for other clients; raise it (ulimit -n)",
-                names.of(NodeOption::Http)
+                names.name(NodeOption::Http)
             ));
         }
         settings.net.connections_max = left.clamp(1, settings.net.connections_max);

@@ -24,13 +24,13 @@ fn about_history(settings: &MoreSettings, memory: Option<u64>) -> Option<String>
     (wanted > budget.max(HistoryBudget::default().bytes_max)).then(|| {
         let names = settings.option_names;
         let way_out = match settings.data_bytes_max {
-            Some(_) => format!("a larger {}", names.of(NodeOption::DataMib)),
+            Some(_) => format!("a larger {}", names.name(NodeOption::DataMib)),
             None => "more memory".to_string(),
         };
         format!(
             "{} {} fits only if the past versions compress well, because the data and the history share at most {}; \
              otherwise give each node {way_out}",
-            names.of(NodeOption::HistoryMib),
+            names.name(NodeOption::HistoryMib),
             wanted / MIB,
             mebibytes(budget)
         )
@@ -44,25 +44,25 @@ fn compare(settings: &MoreSettings, present: Option<u64>) -> Result<Vec<String>,
     if let Some((wanted, present)) = memory_bytes_max.zip(present).filter(|(wanted, present)| wanted > present) {
         let what = format!(
             "{} {} is more than the {} that the machine or the control group has",
-            names.of(NodeOption::MemoryMib),
+            names.name(NodeOption::MemoryMib),
             wanted / MIB,
             mebibytes(present)
         );
         // After an update of its kernel, a machine may have a little less memory than before.
         if wanted > present / 100 * MEMORY_EXCESS_PERCENT {
             let why = format!("{what}; name at most that, or leave the option out");
-            return Err(OptionsError::of(NodeOption::MemoryMib, why));
+            return Err(OptionsError::from_sentence(NodeOption::MemoryMib, why));
         }
         warnings.push(what);
     }
     warnings.extend(about_history(settings, memory_bytes_max.or(present)));
     let Some((data, memory)) = data_bytes_max.zip(memory_bytes_max.or(present)) else { return Ok(warnings) };
-    let what = format!("{} {} is more than", names.of(NodeOption::DataMib), data / MIB);
+    let what = format!("{} {} is more than", names.name(NodeOption::DataMib), data / MIB);
     let default = memory::data_share(memory);
     let about_default = format!("the default of {} leaves room for snapshots", mebibytes(default));
     if data > memory {
         let why = format!("{what} the memory of this node, {}; {about_default}", mebibytes(memory));
-        return Err(OptionsError::of(NodeOption::DataMib, why));
+        return Err(OptionsError::from_sentence(NodeOption::DataMib, why));
     }
     let safe = default + memory / 100 * DATA_MARGIN_PERCENT;
     if data > safe {

@@ -16,11 +16,11 @@ impl OptionsError {
         OptionsError { sentence, options: options.to_vec() }
     }
 
-    pub fn of(option: NodeOption, sentence: String) -> OptionsError {
+    pub fn from_sentence(option: NodeOption, sentence: String) -> OptionsError {
         OptionsError::new(&[option.long()], sentence)
     }
 
-    pub fn of_settings(error: &SettingsError, names: OptionNames) -> OptionsError {
+    pub fn from_settings(error: &SettingsError, names: OptionNames) -> OptionsError {
         let options = error.options().into_iter().map(NodeOption::long).collect();
         OptionsError { sentence: error.worded(names), options }
     }

@@ -127,7 +127,7 @@ impl Destination {
             OutputTarget::Stderr => duplicate(io::stderr())?,
             OutputTarget::Path => return NewFile::create(&self.path, if_exists),
         };
-        Ok(NewFile::of_stream(self.name().into(), stream))
+        Ok(NewFile::from_stream(self.name().into(), stream))
     }
 }
 

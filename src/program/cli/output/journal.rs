@@ -21,7 +21,7 @@ static STDERR_READER: OnceLock<Reader> = OnceLock::new();
 
 /// Turns the priorities on for standard error. Only services do that: the other commands also print mere notes there.
 pub fn enable() {
-    STDERR_READER.get_or_init(|| Reader::of(io::stderr().as_fd()));
+    STDERR_READER.get_or_init(|| Reader::from_stream(io::stderr().as_fd()));
 }
 
 /// The reader of standard error, if [`enable`] was called.
@@ -32,7 +32,7 @@ pub fn stderr_reader() -> Reader {
 impl Reader {
     /// systemd names the device and the inode of the journal's socket. The variable alone proves nothing, because a script
     /// passes it on to programs whose output goes elsewhere.
-    pub fn of(stream: BorrowedFd<'_>) -> Reader {
+    pub fn from_stream(stream: BorrowedFd<'_>) -> Reader {
         let named = std::env::var("JOURNAL_STREAM").ok();
         match named.zip(rustix::fs::fstat(stream).ok()) {
             Some((named, about)) if named == format!("{}:{}", about.st_dev, about.st_ino) => Reader::Journal,

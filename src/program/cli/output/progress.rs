@@ -56,7 +56,7 @@ impl Progress {
         if now < self.due {
             return;
         }
-        let text = sentence(done, total, done.saturating_sub(before), now - begun, Style::of_stderr());
+        let text = sentence(done, total, done.saturating_sub(before), now - begun, Style::for_stderr());
         self.show(now, &text, done, total);
     }
 
@@ -115,7 +115,7 @@ pub struct Waiting {
 }
 
 impl Waiting {
-    pub fn of(client: &Client) -> Waiting {
+    pub fn new(client: &Client) -> Waiting {
         if !can_overwrite() {
             return Waiting { _until_dropped: None };
         }

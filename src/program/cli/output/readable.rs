@@ -36,15 +36,15 @@ pub enum Style {
 }
 
 impl Style {
-    pub fn of_stdout() -> Style {
-        Style::of(&io::stdout())
+    pub fn for_stdout() -> Style {
+        Style::for_stream(&io::stdout())
     }
 
-    pub fn of_stderr() -> Style {
-        Style::of(&io::stderr())
+    pub fn for_stderr() -> Style {
+        Style::for_stream(&io::stderr())
     }
 
-    fn of(stream: &impl IsTerminal) -> Style {
+    fn for_stream(stream: &impl IsTerminal) -> Style {
         if stream.is_terminal() { Style::Terminal } else { Style::Pipe }
     }
 

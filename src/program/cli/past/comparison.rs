@@ -34,7 +34,7 @@ pub struct KeySpace {
 }
 
 impl KeySpace {
-    pub fn of(client: &mut Client) -> Result<KeySpace, Failure> {
+    pub fn from_client(client: &mut Client) -> Result<KeySpace, Failure> {
         let Outcome::Status(status) = client.call(&Request::Status)? else { return Err(unexpected().into()) };
         let cluster = status.cluster_name_and_id().1.unwrap_or_default().to_string();
         let home = own::user(client)?.map(|user| Home(user.home)).unwrap_or_default();
@@ -158,7 +158,7 @@ struct Unread {
 }
 
 impl Unread {
-    fn of(range: &KeyRange) -> Unread {
+    fn from_range(range: &KeyRange) -> Unread {
         Unread { differences: VecDeque::new(), rest: Some(range.clone()) }
     }
 
@@ -211,10 +211,10 @@ impl StateComparison {
                 (OldSide::History(revision), name, true)
             }
             OldState::Backup(backup) => {
-                let KeySpace { cluster, home } = KeySpace::of(client)?;
+                let KeySpace { cluster, home } = KeySpace::from_client(client)?;
                 let is_own = backup.cluster == cluster;
                 let name = format!("{}{}", backup.name, if is_own { "" } else { ", which another cluster has made" });
-                (OldSide::Backup { backup, home, unread: Unread::of(&range) }, name, is_own)
+                (OldSide::Backup { backup, home, unread: Unread::from_range(&range) }, name, is_own)
             }
         };
         let (is_with_present, new) = (new.is_none(), NamedRevision::find(client, new)?);
@@ -229,7 +229,7 @@ impl StateComparison {
         }
         Ok(StateComparison {
             old,
-            in_cluster: Unread::of(&range),
+            in_cluster: Unread::from_range(&range),
             range,
             is_with_present,
             follows_present: false,

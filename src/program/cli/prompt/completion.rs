@@ -184,7 +184,7 @@ struct Keys {
 }
 
 impl Keys {
-    fn of(of_prompt: &Client) -> Keys {
+    fn from_client(of_prompt: &Client) -> Keys {
         let (questions, asked) = mpsc::channel::<Bytes>();
         let (answer, answers) = mpsc::channel();
         let settings = ClientSettings { timeout: FRESH, read_by: ReadBy::Any, ..ClientSettings::default() };
@@ -266,7 +266,7 @@ impl Completion {
     fn keys(&self, word: &str, behind: &str) -> Vec<Pair> {
         let Some(prefix) = key_so_far(word).filter(|prefix| prefix.len() <= KEY_BYTES_MAX) else { return Vec::new() };
         let mut keys = self.keys.borrow_mut();
-        let keys = keys.get_or_insert_with(|| Keys::of(&self.client));
+        let keys = keys.get_or_insert_with(|| Keys::from_client(&self.client));
         let found = keys.beginning_with(&prefix, WAIT).unwrap_or_default();
         if found.keys.is_empty() { Vec::new() } else { offer(word, &found, behind) }
     }
@@ -401,7 +401,8 @@ mod tests {
     #[test]
     fn a_silent_cluster_does_not_block_the_completion() {
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let keys = Keys::of(&Client::new(vec![silent.local_addr().unwrap().to_string()], ClientSettings::default()));
+        let keys =
+            Keys::from_client(&Client::new(vec![silent.local_addr().unwrap().to_string()], ClientSettings::default()));
         assert_eq!(keys.beginning_with(&Bytes::from("a"), Duration::from_millis(1)), None);
     }
 }

@@ -167,7 +167,7 @@ impl Printer {
             Some(line) => secrets::why_unmet(request, &outcome).map(|why| format!("line {line}: {why}")),
             None => results::why_unmet(request, &outcome),
         };
-        if let Some(deleted) = DeletedRange::of(request, &outcome)
+        if let Some(deleted) = DeletedRange::new(request, &outcome)
             && self.largest_delete.as_ref().is_none_or(|largest| largest.count() < deleted.count())
         {
             self.largest_delete = Some(deleted);
@@ -389,7 +389,7 @@ impl PromptInterpreter {
         match self.printer.format {
             Format::Json => writeln!(out, "{object}"),
             Format::Text | Format::Raw => {
-                out.write_all(status::table(&cluster_status, members.as_ref(), Style::of_stdout()).as_bytes())
+                out.write_all(status::table(&cluster_status, members.as_ref(), Style::for_stdout()).as_bytes())
             }
         }
     }

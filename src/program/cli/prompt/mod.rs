@@ -141,7 +141,7 @@ fn converse_until(
         true => at_prompt(&mut interpreter, &interrupt),
         false => {
             let mut out = BufWriter::new(io::stdout());
-            Lines::of(io::stdin()).and_then(|lines| script::run(&mut interpreter, lines, &mut out, on_error))
+            Lines::from_reader(io::stdin()).and_then(|lines| script::run(&mut interpreter, lines, &mut out, on_error))
         }
     };
     let worst = interpreter.printer.worst;

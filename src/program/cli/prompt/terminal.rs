@@ -43,7 +43,7 @@ enum Input {
 }
 
 impl Input {
-    fn of_terminal() -> Input {
+    fn for_terminal() -> Input {
         let term = std::env::var("TERM").unwrap_or_default();
         if PLAIN_TERMINALS.iter().any(|plain| plain.eq_ignore_ascii_case(&term)) {
             return Input::Plain(BufReader::new(TypedLines::new(io::stdin(), Discard::Line)));
@@ -88,7 +88,7 @@ impl Terminal {
             let opened = prepare(path).and_then(|()| editor.load_history(path).map_err(io::Error::other));
             opened.map_err(|error| complain(&format!("history is not kept, {}: {error}", path.display()))).is_ok()
         });
-        Ok(Terminal { editor, history, input: Input::of_terminal() })
+        Ok(Terminal { editor, history, input: Input::for_terminal() })
     }
 
     /// Tab must offer the keys of the client's present user.

@@ -27,21 +27,21 @@ pub(super) struct DatabaseFacts {
 
 impl DatabaseFacts {
     pub fn read(file: &File) -> Result<DatabaseFacts, ImageError> {
-        DatabaseFacts::of(&mut EtcdDatabase::open(file, file.metadata()?.len())?)
+        DatabaseFacts::from_database(&mut EtcdDatabase::open(file, file.metadata()?.len())?)
     }
 
-    pub fn of(database: &mut EtcdDatabase<impl Read + Seek>) -> Result<DatabaseFacts, ImageError> {
+    pub fn from_database(database: &mut EtcdDatabase<impl Read + Seek>) -> Result<DatabaseFacts, ImageError> {
         let number = |bytes: &Vec<u8>| {
             <[u8; 8]>::try_from(&bytes[..]).map(u64::from_be_bytes).map_err(|_| invalid("a number is malformed"))
         };
         let is_corrupt = |key: &Vec<u8>| Alarm::decode(&key[..]).ok().is_none_or(|alarm| alarm.kind == CORRUPT_ALARM);
         let meta = database.read_bucket(bucket::META)?;
-        let mut members = V2Store::of_buckets(
+        let mut members = V2Store::from_buckets(
             &database.read_bucket(bucket::MEMBERS)?,
             &database.read_bucket(bucket::REMOVED_MEMBERS)?,
         )?;
         if let Some(json) = meta.get(&b"confState"[..]) {
-            members.take_roles_from(&RaftConfiguration::of_json(json)?);
+            members.take_roles_from(&RaftConfiguration::from_json(json)?);
         }
         Ok(DatabaseFacts {
             applied: meta.get(&b"consistent_index"[..]).map_or(Ok(0), number)?,

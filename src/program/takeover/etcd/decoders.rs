@@ -63,12 +63,12 @@ pub fn log_records(bytes: &[u8]) -> bool {
 /// Whether the bytes are a file `*.snap`, or its content without the checksum.
 pub fn snap_file(bytes: &[u8]) -> bool {
     let bytes = Bytes::copy_from_slice(bytes);
-    V2Store::of_snapshot(bytes.clone()).is_ok() || V2Store::of_snapshot_content(bytes).is_ok()
+    V2Store::from_snapshot(bytes.clone()).is_ok() || V2Store::from_snapshot_content(bytes).is_ok()
 }
 
 /// Whether the members, the alarms and the applied index of a database can be read.
 pub fn database_facts(bytes: &[u8]) -> bool {
     EtcdDatabase::open(Cursor::new(bytes), bytes.len() as u64)
-        .and_then(|mut database| DatabaseFacts::of(&mut database))
+        .and_then(|mut database| DatabaseFacts::from_database(&mut database))
         .is_ok()
 }

@@ -107,7 +107,7 @@ impl EtcdFiles {
         check_content(&facts, &store)?;
 
         let database = received.as_ref().unwrap_or(&self.database);
-        let converted = ConvertedDatabase::of(database, database.metadata()?.len(), temporary_folder)?;
+        let converted = ConvertedDatabase::new(database, database.metadata()?.len(), temporary_folder)?;
         for warning in &converted.warnings {
             log::warn!("etcd's database: {warning}");
         }
@@ -196,7 +196,7 @@ fn read_log(wal_files: &[(PathBuf, File)], applied: u64) -> Result<EtcdLog, Take
 
 /// Returns the members of a snapshot's database, which has no log.
 pub(crate) fn members_of_snapshot(database: &mut EtcdDatabase<&File>) -> Result<Vec<EtcdMember>, TakeoverError> {
-    let facts = DatabaseFacts::of(database)?;
+    let facts = DatabaseFacts::from_database(database)?;
     check_content(&facts, &facts.members)?;
     Ok(facts.members.members.into_values().collect())
 }
@@ -224,7 +224,7 @@ fn read_snap_file(file: File) -> io::Result<V2Store> {
     }
     let mut content = Vec::new();
     file.take(SNAP_FILE_BYTES_MAX).read_to_end(&mut content)?;
-    V2Store::of_snapshot(content.into())
+    V2Store::from_snapshot(content.into())
 }
 
 /// Whether etcd has stored anything. Refuses a log without a database, and the reverse. Takes no lock.

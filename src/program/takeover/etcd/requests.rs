@@ -23,25 +23,25 @@ pub(super) enum RequestEffect {
 
 impl RequestEffect {
     /// `None`: the entry changes nothing that raftkv takes over.
-    pub fn of_entry(kind: i32, data: Bytes) -> Option<RequestEffect> {
+    pub fn from_entry(kind: i32, data: Bytes) -> Option<RequestEffect> {
         let unknown = RequestEffect::Database(None);
         match kind {
             NORMAL_ENTRY if data.is_empty() => None,
             NORMAL_ENTRY => match RequestEnvelope::decode(data.clone()) {
-                Ok(RequestEnvelope { request: Some(request) }) => RequestEffect::of_request(request),
+                Ok(RequestEnvelope { request: Some(request) }) => RequestEffect::from_request(request),
                 Ok(_) => (!mutant(Guard::EtcdUnknownRequestWrites)).then_some(unknown),
                 // Requests of the v2 API mostly have no envelope.
-                Err(_) => V2Request::decode(data).map_or(Some(unknown), RequestEffect::of_v2_request),
+                Err(_) => V2Request::decode(data).map_or(Some(unknown), RequestEffect::from_v2_request),
             },
             CONF_CHANGE_ENTRY => Some(Box::decode(data).map_or(unknown, RequestEffect::Members)),
             _ => Some(unknown),
         }
     }
 
-    fn of_request(request: LoggedRequest) -> Option<RequestEffect> {
+    fn from_request(request: LoggedRequest) -> Option<RequestEffect> {
         use LoggedRequest::*;
         match request {
-            V2(request) => RequestEffect::of_v2_request(request),
+            V2(request) => RequestEffect::from_v2_request(request),
             Attributes(change) => Some(RequestEffect::Attributes(Box::new(change))),
             Alarm(AlarmChange { action: ACTIVATE_ALARM, alarm: CORRUPT_ALARM }) => Some(RequestEffect::Database(None)),
             Put(_) | Delete(_) | Txn(_) | Grant(_) | Revoke(_) | EnableAuth(()) | DisableAuth(()) => {
@@ -53,7 +53,7 @@ impl RequestEffect {
         }
     }
 
-    fn of_v2_request(request: V2Request) -> Option<RequestEffect> {
+    fn from_v2_request(request: V2Request) -> Option<RequestEffect> {
         match request.method.as_str() {
             "PUT" | "POST" | "DELETE" => Some(RequestEffect::V2Store(Box::new(request))),
             "QGET" | "SYNC" => None,
@@ -245,7 +245,7 @@ mod tests {
 
     #[test]
     fn an_unknown_request_counts_as_a_write_and_a_read_does_not() {
-        let effect = |data: &'static [u8]| RequestEffect::of_entry(NORMAL_ENTRY, Bytes::from_static(data));
+        let effect = |data: &'static [u8]| RequestEffect::from_entry(NORMAL_ENTRY, Bytes::from_static(data));
         // The fields 3 and 1100 are a range and the addition of a user.
         assert!(effect(b"\x1a\x00").is_none());
         assert!(matches!(effect(b"\xe2\x44\x00"), Some(RequestEffect::Database(None))));

@@ -64,7 +64,7 @@ pub(super) struct RaftConfiguration {
 
 impl RaftConfiguration {
     /// From version 3.5 on, the database holds the configuration in this form.
-    pub fn of_json(json: &[u8]) -> io::Result<RaftConfiguration> {
+    pub fn from_json(json: &[u8]) -> io::Result<RaftConfiguration> {
         let json = parse(json)?;
         let ids = |name: &str| json[name].as_array().into_iter().flatten().filter_map(Value::as_u64).collect();
         Ok(RaftConfiguration { voters: ids("voters"), learners: ids("learners") })
@@ -90,15 +90,15 @@ pub(super) struct V2Store {
 }
 
 impl V2Store {
-    pub fn of_snapshot(file: Bytes) -> io::Result<V2Store> {
+    pub fn from_snapshot(file: Bytes) -> io::Result<V2Store> {
         let SnapFile { crc, content } = SnapFile::decode(file)?;
         if crc != crc32c(0, &content) {
             return Err(invalid("it fails its checksum"));
         }
-        V2Store::of_snapshot_content(content)
+        V2Store::from_snapshot_content(content)
     }
 
-    pub fn of_snapshot_content(content: Bytes) -> io::Result<V2Store> {
+    pub fn from_snapshot_content(content: Bytes) -> io::Result<V2Store> {
         let SnapContent { store_json, metadata } = SnapContent::decode(content)?;
         let json = parse(&store_json)?;
         let top = &json["Root"]["Children"];
@@ -116,7 +116,7 @@ impl V2Store {
         Ok(store)
     }
 
-    pub fn of_buckets(
+    pub fn from_buckets(
         members: &BTreeMap<Vec<u8>, Vec<u8>>,
         removed: &BTreeMap<Vec<u8>, Vec<u8>>,
     ) -> io::Result<V2Store> {
@@ -334,8 +334,8 @@ mod tests {
     }
 
     fn database(listed: &str, configuration: &str) -> V2Store {
-        let mut store = V2Store::of_buckets(&[(b"2".to_vec(), listed.into())].into(), &BTreeMap::new()).unwrap();
-        store.take_roles_from(&RaftConfiguration::of_json(configuration.as_bytes()).unwrap());
+        let mut store = V2Store::from_buckets(&[(b"2".to_vec(), listed.into())].into(), &BTreeMap::new()).unwrap();
+        store.take_roles_from(&RaftConfiguration::from_json(configuration.as_bytes()).unwrap());
         store
     }
 
@@ -366,7 +366,8 @@ mod tests {
 
         let store_json = r#"{"Root":{"Children":{"0":{"Children":{"members":{"Children":{"1":{},"2":{}}}}}}}}"#.into();
         let metadata = SnapMetadata { configuration: RaftConfiguration { voters: vec![1], learners: vec![2] } };
-        let store = V2Store::of_snapshot_content(SnapContent { store_json, metadata }.encode_to_vec().into()).unwrap();
+        let store =
+            V2Store::from_snapshot_content(SnapContent { store_json, metadata }.encode_to_vec().into()).unwrap();
         assert_eq!(Vec::from_iter(store.members.values().map(|member| member.is_learner)), [false, true]);
     }
 }

@@ -91,7 +91,7 @@ impl EtcdLog {
         self.term_ends.push(LogPosition { index, term });
 
         let bytes = data.len();
-        let Some(mut effect) = RequestEffect::of_entry(kind, data) else { return Ok(()) };
+        let Some(mut effect) = RequestEffect::from_entry(kind, data) else { return Ok(()) };
         if let RequestEffect::Database(request) = &mut effect {
             if index <= self.applied {
                 return Ok(());

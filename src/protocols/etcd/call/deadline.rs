@@ -48,7 +48,7 @@ impl ClientDeadline {
     pub fn status(&self, method: Method) -> CallError {
         // The only writes of a stream are keep-alives, which a client may repeat.
         if self.possible_writes > 0 && !method.shape().has_output_stream() {
-            CallError::of(ErrorCode::OutcomeUnknown, "the call has reached its grpc-timeout")
+            CallError::from_code(ErrorCode::OutcomeUnknown, "the call has reached its grpc-timeout")
         } else {
             CallError::new(Code::DeadlineExceeded, "context deadline exceeded")
         }

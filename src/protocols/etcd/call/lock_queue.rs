@@ -60,7 +60,7 @@ impl Call {
     /// Sends the clean-up, and ends the call after its answer. The node itself asks, so that no rate limit leaves the key behind.
     #[cold]
     pub(super) fn leave_queue(&self) -> StepResult {
-        let stopping = CallError::of(ErrorCode::ShuttingDown, "this node is stopping; ask another one");
+        let stopping = CallError::from_code(ErrorCode::ShuttingDown, "this node is stopping; ask another one");
         let Some(clean_up) = self.io.clean_up.as_deref() else { return Err(stopping) };
         Ok(HandlerStep::AskAsNode(
             clean_up.clone(),

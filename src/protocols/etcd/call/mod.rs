@@ -229,10 +229,10 @@ impl Call {
         let has_lost_leader = self.io.options.requires_leader && node.has_lost_leader();
         match &mut self.state {
             CallState::Asking(pending) if pending.is_overdue(now) => {
-                self.fail(node, CallError::of(ErrorCode::OutcomeUnknown, "the node has not answered; it hangs"));
+                self.fail(node, CallError::from_code(ErrorCode::OutcomeUnknown, "the node has not answered; it hangs"));
             }
             CallState::New | CallState::Waiting { until: WakeOn::Input, .. } if has_lost_leader => {
-                self.fail(node, CallError::of(ErrorCode::NoLeader, "this node knows no leader"));
+                self.fail(node, CallError::from_code(ErrorCode::NoLeader, "this node knows no leader"));
             }
             CallState::Waiting { until: WakeOn::Sweep, is_due, .. } => *is_due = true,
             _ => {}

@@ -81,7 +81,7 @@ impl PendingRequests {
         }
         // Each added keep-alive postpones the time at which the node counts as hung, so the batch needs a limit of its own.
         if now.since(self.retries_since) >= retry_time(node) + node.answers_within() {
-            return Err(CallError::of(ErrorCode::OutcomeUnknown, "the node has renewed no lease in time"));
+            return Err(CallError::from_code(ErrorCode::OutcomeUnknown, "the node has renewed no lease in time"));
         }
         batch.state = BatchState::Due;
         Ok(())

@@ -72,7 +72,11 @@ pub(crate) fn key_range_in(home: &Home, key: &bytes::Bytes, range_end: &bytes::B
 }
 
 pub(crate) fn require_key(key: &[u8]) -> Result<(), CallError> {
-    if key.is_empty() { Err(CallError::of_etcd(Code::InvalidArgument, "key is not provided")) } else { Ok(()) }
+    if key.is_empty() {
+        Err(CallError::with_etcd_sentence(Code::InvalidArgument, "key is not provided"))
+    } else {
+        Ok(())
+    }
 }
 
 /// Whether the read may show a stale state. The JSON gateway ignores the option `serializable`, as in raftkv's released

@@ -46,7 +46,7 @@ impl RangeQuery {
         let (Ok(order), Ok(sort_target)) =
             (SortOrder::try_from(request.sort_order), SortTarget::try_from(request.sort_target))
         else {
-            return Err(CallError::of_etcd(Code::InvalidArgument, "invalid sort option"));
+            return Err(CallError::with_etcd_sentence(Code::InvalidArgument, "invalid sort option"));
         };
         let content = if request.keys_only { PairContent::WithoutValue } else { PairContent::Whole };
         let mut query = RangeQuery {

@@ -74,12 +74,12 @@ pub(crate) struct RangeRead {
 impl RangeRead {
     pub fn new(request: &RangeRequest, dialect: Dialect, home: &Home) -> Result<RangeRead, CallError> {
         let query = RangeQuery::new(request, dialect, home)?;
-        Ok(RangeRead::of(query, revision_of(request.revision).map_or(ReadTarget::Current, ReadTarget::Named)))
+        Ok(RangeRead::with_target(query, revision_of(request.revision).map_or(ReadTarget::Current, ReadTarget::Named)))
     }
 
     /// Reads all pairs of `range` at `revision`.
     pub fn all(range: KeyRange, home: &Home, revision: Revision) -> RangeRead {
-        RangeRead::of(RangeQuery::all(range, home), ReadTarget::Fixed(ReadAt::Revision(revision)))
+        RangeRead::with_target(RangeQuery::all(range, home), ReadTarget::Fixed(ReadAt::Revision(revision)))
     }
 
     /// Reads the oldest key of `range`, or with [`Order::Descending`] the newest. With `before`, it considers only the
@@ -93,10 +93,10 @@ impl RangeRead {
             created: 0..=before.map_or(i64::MAX, |before| before.0.cast_signed() - 1),
             ..RangeQuery::all(range, &Home::default())
         };
-        RangeRead::of(query, ReadTarget::Current)
+        RangeRead::with_target(query, ReadTarget::Current)
     }
 
-    fn of(query: RangeQuery, target: ReadTarget) -> RangeRead {
+    fn with_target(query: RangeQuery, target: ReadTarget) -> RangeRead {
         let needs_ranking = query.sort_target != SortTarget::Key;
         RangeRead {
             target,
@@ -126,7 +126,7 @@ impl RangeRead {
 
     /// A new read with the same request.
     pub fn restarted(&self) -> RangeRead {
-        RangeRead::of(self.query.clone(), self.target.clone())
+        RangeRead::with_target(self.query.clone(), self.target.clone())
     }
 
     pub fn range(&self) -> &KeyRange {
@@ -142,7 +142,7 @@ impl RangeRead {
     /// compactions.
     pub fn in_transaction(&self, at: ReadAt) -> RangeRead {
         let at = if let ReadTarget::Named(revision) = self.target { ReadAt::Revision(revision) } else { at };
-        RangeRead::of(self.query.clone(), ReadTarget::Fixed(at))
+        RangeRead::with_target(self.query.clone(), ReadTarget::Fixed(at))
     }
 
     pub fn is_single_key(&self) -> bool {

@@ -143,7 +143,7 @@ fn a_watch_ends_if_its_node_stays_unreadable() {
     node.pass(Duration::from_secs(29), &mut caller);
     assert_eq!(caller.end, None);
     node.pass(Duration::from_secs(1), &mut caller);
-    let stalled = CallError::of(ErrorCode::Timeout, "this node can't read its data; ask another node");
+    let stalled = CallError::from_code(ErrorCode::Timeout, "this node can't read its data; ask another node");
     assert_eq!(caller.end, Some(Err(stalled)));
 }
 

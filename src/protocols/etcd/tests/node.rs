@@ -244,7 +244,7 @@ impl Follower {
 
     pub fn write(&mut self, request: Request) -> Outcome {
         self.last_write = Some(request.clone());
-        let command = Command::of_write(request);
+        let command = Command::from_write(request);
         let result = self.leader.apply(&command);
         self.unapplied.push(command);
         match result {
@@ -290,7 +290,7 @@ impl CallHost for Follower {
     }
 
     fn members(&self) -> Arc<Members> {
-        Arc::new(Members::of(ClusterId(1), Vec::new()))
+        Arc::new(Members::new(ClusterId(1), Vec::new()))
     }
 
     fn url_of(&self, _: NodeId) -> Option<String> {

@@ -25,7 +25,7 @@ pub(super) struct ComparingRead {
 
 impl ComparingRead {
     pub fn new(routine: Arc<Routine>, needs: ReadNeeds) -> ComparingRead {
-        ComparingRead { needs, comparisons: SlicedComparisons::of(routine), revision: None, result: None }
+        ComparingRead { needs, comparisons: SlicedComparisons::new(routine), revision: None, result: None }
     }
 
     pub fn into_result(self) -> Result<RoutineResult, CallError> {

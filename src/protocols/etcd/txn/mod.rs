@@ -54,7 +54,7 @@ fn take_write_message(cx: &mut Context<'_>) -> Result<Bytes, CallError> {
     let bytes_max = cx.node.limits().write_bytes_max;
     if message.len() > bytes_max {
         let cause = format!("the request has {} bytes, and --max-request-bytes is {bytes_max}", message.len());
-        return Err(CallError::of(ErrorCode::TransactionTooLarge, cause));
+        return Err(CallError::from_code(ErrorCode::TransactionTooLarge, cause));
     }
     Ok(message)
 }
@@ -96,7 +96,7 @@ pub(crate) fn txn(cx: &mut Context<'_>) -> StepResult {
 fn begin(request: OperationRequest, cx: &mut Context<'_>) -> StepResult {
     let plan = TxnPlan::new(request, cx)?;
     let call = TxnCall {
-        event_order: EventOrder::of(&plan, || cx.node.level_at_most()),
+        event_order: EventOrder::new(&plan, || cx.node.level_at_most()),
         plan,
         instructions: InstructionSet::Current,
         restarts: ListingRestarts::default(),
@@ -179,7 +179,7 @@ impl TxnCall {
     }
 
     fn respond_to_read(self, result: RoutineResult, cx: &mut Context<'_>) -> StepResult {
-        let outcome = TxnOutcome::of_routine(self.plan.root(), result, cx.home())?;
+        let outcome = TxnOutcome::from_routine(self.plan.root(), result, cx.home())?;
         self.respond(outcome, cx)
     }
 
@@ -191,8 +191,10 @@ impl TxnCall {
 
     fn on_answer(self, answer: Answer, cx: &mut Context<'_>) -> StepResult {
         let outcome = match answer {
-            Ok(Outcome::Transaction(result)) => TxnOutcome::of_compare_and_swap(self.plan.root(), &result, cx.home())?,
-            Ok(Outcome::Routine(result)) => TxnOutcome::of_routine(self.plan.root(), *result, cx.home())?,
+            Ok(Outcome::Transaction(result)) => {
+                TxnOutcome::from_compare_and_swap(self.plan.root(), &result, cx.home())?
+            }
+            Ok(Outcome::Routine(result)) => TxnOutcome::from_routine(self.plan.root(), *result, cx.home())?,
             Ok(_) => return Err(CallError::unexpected()),
             Err(error) if error.code == ErrorCode::UpgradeNeeded && self.event_order == EventOrder::ByOperation => {
                 return TxnCall { event_order: EventOrder::ByKey, ..self }.submit();

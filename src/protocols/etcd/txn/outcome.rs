@@ -169,7 +169,7 @@ impl<'a> BranchReplay<'a> {
 }
 
 impl TxnOutcome {
-    pub fn of_routine(root: &TxnOperation, result: RoutineResult, home: &Home) -> Result<TxnOutcome, CallError> {
+    pub fn from_routine(root: &TxnOperation, result: RoutineResult, home: &Home) -> Result<TxnOutcome, CallError> {
         let mut replay = BranchReplay::new(result.began, home);
         let returned = match (root, result.returned) {
             (TxnOperation::Txn { .. }, branch) => Some(branch),
@@ -190,7 +190,7 @@ impl TxnOutcome {
 
     /// Builds the outcome of a compare-and-swap. If the comparison has failed, the store has changed nothing. The call
     /// then runs the reads of the failure branch at the revision of the comparison.
-    pub fn of_compare_and_swap(
+    pub fn from_compare_and_swap(
         root: &TxnOperation,
         result: &TransactionResult,
         home: &Home,

@@ -117,7 +117,7 @@ fn has_only_serializable_reads(txn: &TxnRequest, cx: &Context<'_>) -> bool {
 }
 
 fn invalid(sentence: &str) -> CallError {
-    CallError::of_etcd(Code::InvalidArgument, sentence)
+    CallError::with_etcd_sentence(Code::InvalidArgument, sentence)
 }
 
 /// Refuses an encoded `TxnRequest` with too many elements, before prost decodes it. An empty operation takes two bytes
@@ -239,7 +239,7 @@ impl<'a> WriteSet<'a> {
     }
 
     /// Collects the writes of one branch. Fails if two of its operations conflict.
-    fn of_branch(operations: &'a [TxnOperation]) -> Result<WriteSet<'a>, CallError> {
+    fn from_branch(operations: &'a [TxnOperation]) -> Result<WriteSet<'a>, CallError> {
         let mut earlier = WriteSet::default();
         for operation in operations {
             let own = operation.check_writes()?;
@@ -270,7 +270,7 @@ impl TxnOperation {
                 None => WriteSet { deleted_ranges: vec![range], ..WriteSet::default() },
             },
             TxnOperation::Txn { success, failure, .. } => {
-                WriteSet::of_branch(success)?.with(WriteSet::of_branch(failure)?)
+                WriteSet::from_branch(success)?.with(WriteSet::from_branch(failure)?)
             }
         })
     }

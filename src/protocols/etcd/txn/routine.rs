@@ -37,7 +37,7 @@ pub(super) enum EventOrder {
 
 impl EventOrder {
     /// `level` is only called for a plan whose writes are not sorted.
-    pub fn of(plan: &TxnPlan, level: impl FnOnce() -> u32) -> EventOrder {
+    pub fn new(plan: &TxnPlan, level: impl FnOnce() -> u32) -> EventOrder {
         let TxnOperation::Txn { success, failure, .. } = plan.root() else { return EventOrder::ByKey };
         let is_sorted = [success, failure].iter().all(|branch| are_writes_sorted(branch, &mut None));
         if is_sorted || level() < WRITE_ORDER_LEVEL { EventOrder::ByKey } else { EventOrder::ByOperation }

@@ -95,7 +95,7 @@ impl From<DamagedRevision> for DeliveryError {
 /// An error that ends the whole stream. The stream can't cancel only the watch, because no response may interrupt a
 /// partly sent revision.
 fn history_changed() -> CallError {
-    CallError::of(ErrorCode::Timeout, "the history has changed within a message; watch again")
+    CallError::from_code(ErrorCode::Timeout, "the history has changed within a message; watch again")
 }
 
 impl Delivery {

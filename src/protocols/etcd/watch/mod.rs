@@ -215,7 +215,7 @@ impl WatchStream {
     ) -> StepResult {
         let now = cx.node.now();
         if now.since(*self.stalled_since.get_or_insert(now)) >= STALL_MAX.max(retry_time(cx.node)) {
-            let stalled = CallError::of(ErrorCode::Timeout, "this node can't read its data; ask another node");
+            let stalled = CallError::from_code(ErrorCode::Timeout, "this node can't read its data; ask another node");
             return self.send_elsewhere(stalled, cx);
         }
         if self.must_redirect(cx) {

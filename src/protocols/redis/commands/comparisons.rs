@@ -27,7 +27,7 @@ pub fn refusal_of_digests() -> RespValue {
 
 fn delete_if(call: RespCall, how: Comparison, value: &Bytes) -> PlanResult {
     let condition = value_condition(&call.key(), how, value);
-    AnswerShape::flag().of(Instruction::when(vec![condition], vec![Instruction::Delete(call.key())]))
+    AnswerShape::flag().plan(Instruction::when(vec![condition], vec![Instruction::Delete(call.key())]))
 }
 
 pub fn delifeq(call: RespCall) -> PlanResult {
@@ -47,7 +47,7 @@ pub fn delex(call: RespCall) -> PlanResult {
         _ => {
             // Redis looks at the option only if the key exists.
             let error = RespValue::error("Invalid condition. Use IFEQ or IFNE");
-            AnswerShape::either(error, RespValue::Integer(0)).of(keys::existence(&call.key()))
+            AnswerShape::either(error, RespValue::Integer(0)).plan(keys::existence(&call.key()))
         }
     }
 }

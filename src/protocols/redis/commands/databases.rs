@@ -112,13 +112,13 @@ pub fn over_range(
 ) -> PlanResult {
     let may_reach_mark = range.end.as_ref().is_none_or(|end| *end > MARK);
     if call.scope.database > 0 || call.host.level() < REDIS_LEVEL || !may_reach_mark {
-        return shape.of(work(range));
+        return shape.plan(work(range));
     }
     let own = work(range.clone().before(&MARK, Order::Ascending));
     if call.scope.is_confined() {
-        return shape.of(own);
+        return shape.plan(own);
     }
-    AnswerShape::Last(Box::new(shape)).of(if_marked(vec![own], vec![work(range)]))
+    AnswerShape::Last(Box::new(shape)).plan(if_marked(vec![own], vec![work(range)]))
 }
 
 pub fn if_marked(then: Vec<Instruction>, otherwise: Vec<Instruction>) -> Instruction {
@@ -164,7 +164,7 @@ pub fn move_key(call: RespCall) -> PlanResult {
 
 pub fn dbsize(call: RespCall) -> PlanResult {
     if call.host.level() < REDIS_LEVEL {
-        return AnswerShape::Plain.of(Instruction::CountKeys);
+        return AnswerShape::Plain.plan(Instruction::CountKeys);
     }
     over_range(call, KeyRange::default(), AnswerShape::Plain, Instruction::Count)
 }
@@ -185,7 +185,7 @@ pub fn flush(call: RespCall) -> PlanResult {
         call.host.warn_of_flush();
     }
     if call.host.level() < REDIS_LEVEL {
-        return AnswerShape::Flushed.of(Instruction::DeleteRange(all));
+        return AnswerShape::Flushed.plan(Instruction::DeleteRange(all));
     }
     let clear = if is_all && call.scope.is_confined() {
         Instruction::Clear(all)

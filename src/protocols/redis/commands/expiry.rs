@@ -20,7 +20,7 @@ pub enum TimeForm {
 }
 
 impl TimeForm {
-    pub fn of_option(option: &str) -> Option<TimeForm> {
+    pub fn from_option(option: &str) -> Option<TimeForm> {
         match option {
             "ex" => Some(TimeForm::Seconds),
             "px" => Some(TimeForm::Millis),
@@ -129,15 +129,15 @@ pub fn expire(call: RespCall, form: TimeForm) -> PlanResult {
     ];
     let conditions = comparisons.into_iter().filter(|(is_given, ..)| *is_given);
     let conditions = conditions.map(|(_, how, ms)| RoutineCondition::Ttl { key: call.key(), how, ms }).collect();
-    AnswerShape::Count.of(Instruction::when(conditions, vec![expire_after(call.key(), ms)]))
+    AnswerShape::Count.plan(Instruction::when(conditions, vec![expire_after(call.key(), ms)]))
 }
 
 pub fn persist(call: RespCall) -> PlanResult {
     let expires = RoutineCondition::Ttl { key: call.key(), how: Comparison::NotEqual, ms: None };
     AnswerShape::Count
-        .of(Instruction::when(vec![expires], vec![Instruction::Retime { key: call.key(), expiry: Expiry::Never }]))
+        .plan(Instruction::when(vec![expires], vec![Instruction::Retime { key: call.key(), expiry: Expiry::Never }]))
 }
 
 pub fn time_left(call: RespCall, form: TimeForm) -> PlanResult {
-    AnswerShape::Time(form).of(Instruction::TimeLeft(call.key()))
+    AnswerShape::Time(form).plan(Instruction::TimeLeft(call.key()))
 }

@@ -21,17 +21,17 @@ pub fn existence(key: &Bytes) -> Instruction {
 }
 
 pub fn exists(call: RespCall) -> PlanResult {
-    AnswerShape::Count.of(Instruction::all(call.arguments.iter().map(existence).collect()))
+    AnswerShape::Count.plan(Instruction::all(call.arguments.iter().map(existence).collect()))
 }
 
 pub fn type_of(call: RespCall) -> PlanResult {
-    AnswerShape::either(RespValue::Simple("string"), RespValue::Simple("none")).of(existence(&call.key()))
+    AnswerShape::either(RespValue::Simple("string"), RespValue::Simple("none")).plan(existence(&call.key()))
 }
 
 pub fn del(call: RespCall) -> PlanResult {
     match call.arguments {
-        [key] => AnswerShape::Plain.of(Instruction::Delete(key.clone())),
-        keys => AnswerShape::Count.of(Instruction::all(keys.iter().cloned().map(Instruction::Delete).collect())),
+        [key] => AnswerShape::Plain.plan(Instruction::Delete(key.clone())),
+        keys => AnswerShape::Count.plan(Instruction::all(keys.iter().cloned().map(Instruction::Delete).collect())),
     }
 }
 
@@ -43,12 +43,12 @@ fn moving(call: RespCall) -> Vec<Instruction> {
 
 pub fn rename(call: RespCall) -> PlanResult {
     AnswerShape::either(RespValue::OK, RespValue::error("no such key"))
-        .of(Instruction::when(vec![RoutineCondition::Exists(call.key())], moving(call)))
+        .plan(Instruction::when(vec![RoutineCondition::Exists(call.key())], moving(call)))
 }
 
 pub fn renamenx(call: RespCall) -> PlanResult {
     let unless_taken = Instruction::when(vec![RoutineCondition::Absent(call.word(1))], moving(call));
-    AnswerShape::Renamed.of(Instruction::when(vec![RoutineCondition::Exists(call.key())], vec![unless_taken]))
+    AnswerShape::Renamed.plan(Instruction::when(vec![RoutineCondition::Exists(call.key())], vec![unless_taken]))
 }
 
 pub fn copy(call: RespCall) -> PlanResult {
@@ -111,7 +111,7 @@ pub fn scan(call: RespCall) -> PlanResult {
             "invalid cursor: this node has not given it, or has forgotten it; begin again with 0",
         ));
     }
-    shape.of(listing(range.starting_at(&known.unwrap_or_default(), Order::Ascending), count))
+    shape.plan(listing(range.starting_at(&known.unwrap_or_default(), Order::Ascending), count))
 }
 
 pub fn randomkey(call: RespCall) -> PlanResult {

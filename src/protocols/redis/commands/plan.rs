@@ -83,7 +83,7 @@ pub enum AnswerShape {
 }
 
 impl AnswerShape {
-    pub fn of(self, instruction: Instruction) -> PlanResult {
+    pub fn plan(self, instruction: Instruction) -> PlanResult {
         Ok(CommandPlan { instruction, shape: self, missing_prefix: MissingPrefix::Database })
     }
 
@@ -222,7 +222,7 @@ fn scanned(returned: &InstructionResult, previous: Cursor, glob: Option<&Glob>, 
     let parts = if let Branch { results, .. } = returned { &results[..] } else { std::slice::from_ref(returned) };
     let (page, next) = match parts {
         [Page { page, .. }, Number(next)] => (page, Cursor(next.cast_unsigned())),
-        [Page { page, .. }] => (page, page.next.as_ref().map_or(Cursor::ZERO, |key| Cursor::of(key, 0))),
+        [Page { page, .. }] => (page, page.next.as_ref().map_or(Cursor::ZERO, |key| Cursor::from_key(key, 0))),
         _ => return RespValue::unexpected(),
     };
     if let Some(key) = &page.next {

@@ -13,19 +13,19 @@ use crate::resp::value::RespValue;
 use crate::resp::words::{RespCall, integer, keyword};
 
 pub fn get(call: RespCall) -> PlanResult {
-    AnswerShape::Plain.of(Instruction::Get(call.key()))
+    AnswerShape::Plain.plan(Instruction::Get(call.key()))
 }
 
 pub fn mget(call: RespCall) -> PlanResult {
-    AnswerShape::Plain.of(Instruction::all(call.arguments.iter().cloned().map(Instruction::Get).collect()))
+    AnswerShape::Plain.plan(Instruction::all(call.arguments.iter().cloned().map(Instruction::Get).collect()))
 }
 
 pub fn strlen(call: RespCall) -> PlanResult {
-    AnswerShape::Length.of(Instruction::Length(call.key()))
+    AnswerShape::Length.plan(Instruction::Length(call.key()))
 }
 
 pub fn getrange(call: RespCall) -> PlanResult {
-    AnswerShape::Slice(integer(&call.word(1))?, integer(&call.word(2))?).of(Instruction::Get(call.key()))
+    AnswerShape::Slice(integer(&call.word(1))?, integer(&call.word(2))?).plan(Instruction::Get(call.key()))
 }
 
 /// `NX`, `XX`, `IFEQ` or `IFNE`.
@@ -55,7 +55,7 @@ impl<'a> StringOptions<'a> {
         let mut words = words.iter();
         while let Some(option) = words.next().map(|word| keyword(word)) {
             let mut value = || words.next().ok_or_else(RespValue::syntax_error);
-            match TimeForm::of_option(&option) {
+            match TimeForm::from_option(&option) {
                 Some(form) => options.time = Some((form, value()?)),
                 None if allowed.contains(&option.as_str()) => {}
                 None => return Err(RespValue::syntax_error()),
@@ -94,7 +94,7 @@ fn put(pair: &[Bytes], expiry: Expiry) -> Instruction {
 
 /// The plan of a command that answers with the value before its `change`.
 fn after_get(call: RespCall, change: Instruction) -> PlanResult {
-    AnswerShape::First.of(Instruction::all(vec![Instruction::Get(call.key()), change]))
+    AnswerShape::First.plan(Instruction::all(vec![Instruction::Get(call.key()), change]))
 }
 
 pub fn set(call: RespCall) -> PlanResult {
@@ -107,7 +107,7 @@ pub fn set(call: RespCall) -> PlanResult {
         None => put(call.arguments, if options.lifetime.is_some() { Expiry::Kept } else { Expiry::Never }),
     };
     let conditions = match options.condition {
-        None if !options.gets && matches!(write, Instruction::Put { .. }) => return AnswerShape::Plain.of(write),
+        None if !options.gets && matches!(write, Instruction::Put { .. }) => return AnswerShape::Plain.plan(write),
         None => Vec::new(),
         Some(SetCondition::Absent) => vec![RoutineCondition::Absent(call.key())],
         Some(SetCondition::Exists) => vec![RoutineCondition::Exists(call.key())],
@@ -121,12 +121,12 @@ pub fn set(call: RespCall) -> PlanResult {
     } else {
         (Instruction::when(conditions, vec![write]), [RespValue::OK, RespValue::Nil])
     };
-    if options.gets { after_get(call, branch) } else { AnswerShape::either(held, failed).of(branch) }
+    if options.gets { after_get(call, branch) } else { AnswerShape::either(held, failed).plan(branch) }
 }
 
 pub fn setex(call: RespCall, form: TimeForm) -> PlanResult {
     let expiry = Expiry::AfterMs(form.parse_positive(&call.word(1), call)?.unsigned_abs());
-    AnswerShape::Plain.of(Instruction::Put { key: call.key(), value: call.word(2), expiry })
+    AnswerShape::Plain.plan(Instruction::Put { key: call.key(), value: call.word(2), expiry })
 }
 
 pub fn getset(call: RespCall) -> PlanResult {
@@ -144,7 +144,7 @@ pub fn getex(call: RespCall) -> PlanResult {
         Ok(None) if options.lifetime.is_some() => after_get(call, expiry::persist(call)?.instruction),
         Ok(None) => get(call),
         // Redis looks at the time only if the key exists.
-        Err(error) => AnswerShape::either(error, RespValue::Nil).of(super::keys::existence(&call.key())),
+        Err(error) => AnswerShape::either(error, RespValue::Nil).plan(super::keys::existence(&call.key())),
     }
 }
 
@@ -156,32 +156,32 @@ fn puts(call: RespCall) -> Result<Vec<Instruction>, RespValue> {
 }
 
 pub fn mset(call: RespCall) -> PlanResult {
-    AnswerShape::First.of(Instruction::all(puts(call)?))
+    AnswerShape::First.plan(Instruction::all(puts(call)?))
 }
 
 pub fn msetnx(call: RespCall) -> PlanResult {
-    AnswerShape::flag().of(Instruction::when(
+    AnswerShape::flag().plan(Instruction::when(
         call.arguments.iter().step_by(2).cloned().map(RoutineCondition::Absent).collect(),
         puts(call)?,
     ))
 }
 
 pub fn append(call: RespCall) -> PlanResult {
-    AnswerShape::Plain.of(Instruction::Splice { key: call.key(), offset: None, bytes: call.word(1) })
+    AnswerShape::Plain.plan(Instruction::Splice { key: call.key(), offset: None, bytes: call.word(1) })
 }
 
 pub fn setrange(call: RespCall) -> PlanResult {
     let offset = u64::try_from(integer(&call.word(1))?).map_err(|_| RespValue::error("offset is out of range"))?;
     match call.word(2) {
         bytes if bytes.is_empty() => strlen(call),
-        bytes => AnswerShape::Plain.of(Instruction::Splice { key: call.key(), offset: Some(offset), bytes }),
+        bytes => AnswerShape::Plain.plan(Instruction::Splice { key: call.key(), offset: Some(offset), bytes }),
     }
 }
 
 /// `INCR`, `DECR` and their relatives. The amount is the second argument, or 1. `sign` is -1 for a decrement.
 pub fn count(call: RespCall, sign: i64) -> PlanResult {
     let amount = call.arguments.get(1).map_or(Ok(1), |word| integer(word))?.checked_mul(sign);
-    AnswerShape::Plain.of(Instruction::Add {
+    AnswerShape::Plain.plan(Instruction::Add {
         key: call.key(),
         amount: amount.ok_or_else(|| RespValue::error("decrement would overflow"))?,
     })
@@ -195,5 +195,5 @@ pub fn incrbyfloat(call: RespCall) -> PlanResult {
         _ => RespValue::no_float(),
     };
     AnswerShape::Plain
-        .of(Instruction::AddDecimal { key: call.key(), amount: Decimal::parse(&word).ok_or_else(refusal)? })
+        .plan(Instruction::AddDecimal { key: call.key(), amount: Decimal::parse(&word).ok_or_else(refusal)? })
 }

@@ -80,7 +80,7 @@ impl ScriptWork {
         }
         let mut calls = call.pipelined_calls();
         let mut outcome = self.run_first(run, &calls.next().expect("a pipeline has a script"), &mut random)?;
-        let mut size = PipelineSize::of(&outcome);
+        let mut size = PipelineSize::from_first_outcome(&outcome);
         for later in calls {
             if !has_time() || self.run_later(run, &later, &mut random, &mut outcome, &mut size).is_none() {
                 break;
@@ -183,7 +183,7 @@ struct PipelineSize {
 }
 
 impl PipelineSize {
-    fn of(first: &ScriptOutcome) -> PipelineSize {
+    fn from_first_outcome(first: &ScriptOutcome) -> PipelineSize {
         let mut size = PipelineSize::default();
         match first {
             ScriptOutcome::Read(answers) => size.add_answer(&answers[0]),

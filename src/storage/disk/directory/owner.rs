@@ -83,7 +83,7 @@ mod tests {
     }
 
     fn first_entry(id: NodeId) -> Persist {
-        let mut members = Members::of(ClusterId(7), vec![Member { id, instance: None, address: "h:1".into() }]);
+        let mut members = Members::new(ClusterId(7), vec![Member { id, instance: None, address: "h:1".into() }]);
         members.profiles.insert(id, MemberProfile::unstarted(vec!["http://h:1".parse().unwrap()]));
         let entry = Entry { index: LogIndex(1), term: Term(1), kind: EntryKind::Members, data: members.encode() };
         Persist {

@@ -222,7 +222,7 @@ impl DirectIo {
         if blocks.as_ptr().align_offset(BLOCK_BYTES as usize) == 0 {
             return file.write_all_at(blocks, offset);
         }
-        file.write_all_at(self.copy.lock().of(blocks), offset)
+        file.write_all_at(self.copy.lock().copy_from(blocks), offset)
     }
 
     fn note_refusal(&self, path: &Path) {

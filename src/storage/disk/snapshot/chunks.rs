@@ -117,8 +117,8 @@ mod tests {
     /// The keys in the chunks of a state, and the number of chunks.
     fn keys(store: &Store, prefix: &'static str) -> (Vec<String>, usize) {
         let state = store.freeze();
-        let members = Members::of(ClusterId(1), vec![]);
-        let about = SnapshotAbout::of(&state, EntryId::default(), 4, 0, (LogIndex(1), members.into()));
+        let members = Members::new(ClusterId(1), vec![]);
+        let about = SnapshotAbout::new(&state, EntryId::default(), 4, 0, (LogIndex(1), members.into()));
         let mut maker = ChunkMaker::with_prefix(state, prefix.into());
         let (mut sequence, mut keys, mut chunks) = (ChunkSequence::default(), Vec::new(), 0);
         while !maker.is_complete() {

@@ -232,7 +232,7 @@ impl Loading {
             return self;
         }
         let count = files.partition_point(|file| file.after < self.about.revision);
-        let history = HistoryLoading::of_files(disk, &files[..count]);
+        let history = HistoryLoading::from_files(disk, &files[..count]);
         Loading { history_bytes: history.bytes_left(), history, ..self }
     }
 
@@ -351,9 +351,9 @@ mod tests {
             let operation = Operation::Put { key, value: vec![put as u8; value_bytes].into() };
             store.apply(&Command { operations: smallvec![operation], ..Command::default() });
         }
-        let (state, members) = (store.freeze(), Members::of(ClusterId(1), vec![]));
+        let (state, members) = (store.freeze(), Members::new(ClusterId(1), vec![]));
         let about =
-            SnapshotAbout::of(&state, EntryId::default(), PEER_PROTOCOL_LEVEL, 0, (LogIndex(1), members.into()));
+            SnapshotAbout::new(&state, EntryId::default(), PEER_PROTOCOL_LEVEL, 0, (LogIndex(1), members.into()));
         let (mut chunks, mut file) = (ChunkMaker::new(state), vec![0; HEAD_BYTES as usize]);
         while !chunks.is_complete() {
             file.extend(chunks.next(&about));

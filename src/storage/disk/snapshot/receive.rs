@@ -97,7 +97,7 @@ impl Incoming {
         if !is_next || !fits {
             return Ok(());
         }
-        overwrite(&*self.file, HEAD_BYTES + part.offset, self.copy.of(&part.data))?;
+        overwrite(&*self.file, HEAD_BYTES + part.offset, self.copy.copy_from(&part.data))?;
         self.received += part.data.len() as u64;
         Ok(())
     }

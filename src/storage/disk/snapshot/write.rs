@@ -226,7 +226,7 @@ impl SnapshotJob {
         let chunk = writer.chunks.next(&self.about);
         let Written { file, bytes } = &mut writer.written;
         // An aligned write never makes the wal wait.
-        self.with_space(*bytes, || file.write_blocks(*bytes, writer.copy.of(&chunk)))?;
+        self.with_space(*bytes, || file.write_blocks(*bytes, writer.copy.copy_from(&chunk)))?;
         *bytes += chunk.len() as u64;
         self.stage = match writer.chunks.is_complete() {
             true => Stage::Free(writer.chunks.into_state(), writer.written),

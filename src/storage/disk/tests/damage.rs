@@ -51,7 +51,7 @@ fn flip_every_bit(truth: &Truth, files: &[&str]) -> Tally {
 /// Flips every bit in the used sectors of two segments, headers included.
 #[test]
 fn every_flipped_bit_is_repaired_or_leaves_the_end_uncertain() {
-    let tally = flip_every_bit(&Truth::of_two_segments(), &[FIRST, SECOND]);
+    let tally = flip_every_bit(&Truth::with_two_segments(), &[FIRST, SECOND]);
     assert_eq!((tally.intact, tally.refused), (0, 0), "{tally:?}");
     assert!(tally.repaired > 5 * tally.uncertain, "{tally:?}");
 }
@@ -69,7 +69,7 @@ fn every_flipped_bit_of_64_kib_is_repaired_or_leaves_the_end_uncertain() {
         wal.persist(&[persist(Some(hard_state(1, 1)), entries)]).unwrap();
     }
     disk.kill();
-    let truth = Truth::of(disk);
+    let truth = Truth::from_disk(disk);
     let files = truth.disk.files();
     let files: Vec<&str> = files.iter().map(String::as_str).filter(|name| name.starts_with("wal/")).take(9).collect();
     let tally = flip_every_bit(&truth, &files);
@@ -79,7 +79,7 @@ fn every_flipped_bit_of_64_kib_is_repaired_or_leaves_the_end_uncertain() {
 
 #[test]
 fn every_flipped_bit_in_free_space_leaves_everything_that_was_acknowledged() {
-    let truth = Truth::of(disk_with(2, 600));
+    let truth = Truth::from_disk(disk_with(2, 600));
     let mut tally = Tally::default();
     for at in (BLOCK + 2 * SECTOR..BLOCK + 3 * SECTOR).chain(3 * BLOCK..3 * BLOCK + 2 * SECTOR) {
         for bit in 0..8 {
@@ -96,7 +96,7 @@ fn every_flipped_bit_in_free_space_leaves_everything_that_was_acknowledged() {
 /// out.
 #[test]
 fn every_sector_that_reads_as_zero_is_put_back() {
-    let truth = Truth::of_two_segments();
+    let truth = Truth::with_two_segments();
     let mut tally = Tally::default();
     for (file, last_batch) in [(FIRST, usize::MAX), (SECOND, 2 * BLOCK)] {
         for sector in used_sectors(truth.bytes(file)).into_iter().filter(|sector| sector * SECTOR < last_batch) {
@@ -111,7 +111,7 @@ fn every_sector_that_reads_as_zero_is_put_back() {
 
 #[test]
 fn every_sector_that_is_garbage_or_can_not_be_read_is_put_back() {
-    let truth = Truth::of_two_segments();
+    let truth = Truth::with_two_segments();
     let mut tally = Tally::default();
     for file in [FIRST, SECOND] {
         for sector in 0..truth.bytes(file).len() / SECTOR {
@@ -132,7 +132,7 @@ fn every_sector_that_is_garbage_or_can_not_be_read_is_put_back() {
 /// does the same with zeros at the block's own location, as after a write to a wrong location.
 #[test]
 fn every_block_at_every_other_location_loses_nothing_in_silence() {
-    let truth = Truth::of_two_segments();
+    let truth = Truth::with_two_segments();
     let (mut copied, mut astray) = (Tally::default(), Tally::default());
     let blocks = |file: &'static str| (0..truth.bytes(file).len() / BLOCK).map(move |block| (file, block * BLOCK));
     let locations: Vec<_> = [FIRST, SECOND, "term"].into_iter().flat_map(blocks).collect();
@@ -157,7 +157,7 @@ fn every_block_at_every_other_location_loses_nothing_in_silence() {
 
 #[test]
 fn any_two_damaged_sectors_are_put_back_or_refused() {
-    let truth = Truth::of_two_segments();
+    let truth = Truth::with_two_segments();
     let mut tally = Tally::default();
     let used = |file: &'static str| used_sectors(truth.bytes(file)).into_iter().map(move |sector| (file, sector));
     let sectors: Vec<_> = used(FIRST).chain(used(SECOND)).collect();
@@ -287,7 +287,7 @@ fn a_batch_that_lost_sectors_before_a_batch_in_the_next_segment_is_damage() {
 
 #[test]
 fn a_last_batch_that_lost_its_first_sector_leaves_the_end_uncertain_and_its_rest_never_comes_back() {
-    let truth = Truth::of(disk_with(3, 600));
+    let truth = Truth::from_disk(disk_with(3, 600));
     let disk = truth.disk.fork();
     disk.alter(FIRST, 3 * BLOCK + 9, &[0xff]);
     let mut opened = open_intact(&disk);
@@ -304,7 +304,7 @@ fn a_last_batch_that_lost_its_first_sector_leaves_the_end_uncertain_and_its_rest
 #[test]
 fn a_damaged_batch_before_a_torn_batch_is_still_known_after_the_cut() {
     for damaged in [vec![0], vec![1], vec![0, 1]] {
-        let truth = Truth::of(disk_with(2, 600));
+        let truth = Truth::from_disk(disk_with(2, 600));
         let disk = truth.disk.fork();
         open_intact(&disk).wal.persist(&[persist(None, vec![entry(3, 1, 600)])]).unwrap();
         disk.kill();
@@ -329,7 +329,7 @@ fn damage_to_replaced_entries_is_repaired_without_a_peer() {
     wal.persist(&[persist(None, vec![entry(2, 1, 600), entry(3, 1, 600), entry(4, 1, 20)])]).unwrap();
     wal.persist(&[persist(Some(hard_state(2, 1)), vec![entry(3, 2, 10)])]).unwrap();
     disk.kill();
-    let truth = Truth::of(disk);
+    let truth = Truth::from_disk(disk);
     // Entry 2 lies in the first two sectors of the batch, and entry 3 in the second and third.
     for (sector, missing) in [(0, vec![2]), (1, vec![2]), (2, vec![])] {
         let disk = truth.disk.fork();
@@ -367,7 +367,7 @@ fn a_placeholder_whose_replacement_is_lost_is_missing_again() {
 
 #[test]
 fn an_entry_that_the_wal_replaces_is_no_longer_missing() {
-    let truth = Truth::of(disk_with(3, 600));
+    let truth = Truth::from_disk(disk_with(3, 600));
     let disk = truth.disk.fork();
     disk.alter(FIRST, 2 * BLOCK + SECTOR + 9, &[0xff, 0, 0xff]);
     disk.alter(FIRST, 3 * BLOCK + SECTOR + 9, &[0xff, 0, 0xff]);
@@ -401,7 +401,7 @@ fn a_damaged_mark_says_that_the_end_is_uncertain() {
 /// The remains of another use of a segment are never read as new data.
 #[test]
 fn a_sector_of_another_segment_or_of_an_earlier_start_is_damage() {
-    let truth = Truth::of(disk_with(5, 600));
+    let truth = Truth::from_disk(disk_with(5, 600));
     let disk = truth.disk.fork();
     disk.alter(SECOND, 2 * BLOCK, &truth.bytes(FIRST)[2 * BLOCK..2 * BLOCK + 1024]);
     let mut tally = Tally::default();

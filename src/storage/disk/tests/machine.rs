@@ -105,7 +105,7 @@ impl Machine {
     pub fn freeze(&self) -> SnapshotJob {
         let records = self.store.freeze();
         let last = EntryId { index: LogIndex(self.last), term: Term(self.term) };
-        let about = SnapshotAbout::of(&records, last, 4, 7 * self.last, self.members.clone());
+        let about = SnapshotAbout::new(&records, last, 4, 7 * self.last, self.members.clone());
         self.opened.snapshots.begin(about, records)
     }
 

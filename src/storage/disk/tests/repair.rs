@@ -40,7 +40,7 @@ fn damaged(truth: &Truth, random: &mut Random) -> MemoryDisk {
 
 #[test]
 fn a_repair_that_the_power_interrupts_anywhere_is_finished_by_the_next_start() {
-    let truth = Truth::of_two_segments();
+    let truth = Truth::with_two_segments();
     let (mut interrupted, mut tally) = (0, Tally::default());
     for seed in 0..60 {
         let damaged = damaged(&truth, &mut Random::new(seed));
@@ -80,7 +80,7 @@ fn a_repair_that_the_power_interrupts_anywhere_is_finished_by_the_next_start() {
 /// Mutant: a start trusts what an earlier start repaired, although the repair may exist only in the page cache.
 #[test]
 fn a_repair_whose_fsync_failed_is_made_durable_before_it_is_believed() {
-    let truth = Truth::of_two_segments();
+    let truth = Truth::with_two_segments();
     for nth in 1..20 {
         let disk = truth.disk.fork();
         disk.alter(FIRST, 2 * 4096 + 512 + 9, &[0xff, 0, 0xff]);
@@ -102,7 +102,7 @@ fn a_repair_whose_fsync_failed_is_made_durable_before_it_is_believed() {
 
 #[test]
 fn an_offered_entry_that_differs_from_the_missing_entry_is_refused() {
-    let truth = Truth::of_two_segments();
+    let truth = Truth::with_two_segments();
     let disk = truth.disk.fork();
     // This damages the data of entry 2. Its header is intact, and has the checksum of the data.
     disk.alter(FIRST, 4096 + 512 + 9, &[0xff, 0, 0xff]);

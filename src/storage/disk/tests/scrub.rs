@@ -48,7 +48,7 @@ fn assert_intact_after_a_crash(truth: &Truth, disk: &MemoryDisk, what: &str) {
 
 #[test]
 fn every_damaged_sector_under_a_running_node_is_found_and_put_back() {
-    let truth = Truth::of_two_segments();
+    let truth = Truth::with_two_segments();
     let mut found = 0;
     for file in [FIRST, SECOND] {
         for sector in (0..4 * 8).filter(|sector| truth.bytes(file)[sector * SECTOR..][..SECTOR] != [0; SECTOR]) {
@@ -120,7 +120,7 @@ fn a_damaged_slot_is_found_and_written_once_more() {
 
 #[test]
 fn a_damaged_header_and_stray_bytes_behind_the_last_batch_are_repaired_at_once() {
-    let truth = Truth::of(disk_with(5, 600));
+    let truth = Truth::from_disk(disk_with(5, 600));
     let disk = truth.disk.fork();
     let mut opened = open_intact(&disk);
     disk.alter(FIRST, 9, &[0xff]);

@@ -36,7 +36,7 @@ pub fn entry(index: u64, term: u64, bytes: usize) -> Entry {
 
 pub fn members_entry(index: u64, term: u64, address: &str) -> (Entry, Arc<Members>) {
     let member = Member { id: NodeId::new(1).unwrap(), instance: None, address: address.into() };
-    let members = Members::of(CLUSTER, vec![member]);
+    let members = Members::new(CLUSTER, vec![member]);
     let entry = Entry { kind: EntryKind::Members, data: members.encode(), ..entry(index, term, 0) };
     (entry, Arc::new(members))
 }

@@ -39,7 +39,7 @@ fn files(disk: &MemoryDisk) -> BTreeMap<String, Vec<u8>> {
 
 impl Truth {
     /// Takes the content of `disk` as the truth.
-    pub fn of(disk: MemoryDisk) -> Truth {
+    pub fn from_disk(disk: MemoryDisk) -> Truth {
         let model = model_of(&open_intact(&disk));
         disk.kill();
         Truth { model, files: files(&disk), disk }
@@ -47,7 +47,7 @@ impl Truth {
 
     /// A log over two segments, with several terms and with batches of several records. The first segment has three
     /// batches of one block each.
-    pub fn of_two_segments() -> Truth {
+    pub fn with_two_segments() -> Truth {
         let disk = disk_with(0, 0);
         let mut wal = open_intact(&disk).wal;
         for (term, entries) in [
@@ -61,7 +61,7 @@ impl Truth {
             wal.persist(&[persist(Some(hard_state(term, 1)), entries)]).unwrap();
         }
         disk.kill();
-        Truth::of(disk)
+        Truth::from_disk(disk)
     }
 
     pub fn bytes(&self, file: &str) -> &[u8] {

@@ -52,16 +52,16 @@ pub struct MarkedRange {
 }
 
 impl MarkedRange {
-    pub(super) fn of_header(segment: &Segment) -> MarkedRange {
+    pub(super) fn for_header(segment: &Segment) -> MarkedRange {
         MarkedRange { file: segment.name(), offset: 0, bytes: SEGMENT_HEADER_BYTES }
     }
 
     /// The part of a segment from `offset` to its end.
-    pub(super) fn of_rest(segment: &Segment, offset: u64) -> MarkedRange {
+    pub(super) fn for_rest(segment: &Segment, offset: u64) -> MarkedRange {
         MarkedRange { file: segment.name(), offset, bytes: segment.bytes - offset }
     }
 
-    pub(super) fn of_batch(location: &BatchLocation) -> MarkedRange {
+    pub(super) fn for_batch(location: &BatchLocation) -> MarkedRange {
         MarkedRange { file: segment_name(location.segment), offset: location.offset, bytes: location.extent }
     }
 }

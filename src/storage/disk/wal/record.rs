@@ -87,7 +87,7 @@ pub(crate) struct EntryRange {
 
 impl EntryRange {
     /// Returns the run of `entries`. There must be at least one, and they must be consecutive and of one term.
-    pub fn of(entries: &[&Entry]) -> EntryRange {
+    pub fn from_entries(entries: &[&Entry]) -> EntryRange {
         let length = BATCH_HEADER_BYTES + entries.iter().map(|entry| record_bytes(entry)).sum::<usize>();
         EntryRange { first: entries[0].index, term: entries[0].term, records: entries.len(), length }
     }

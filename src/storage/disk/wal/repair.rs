@@ -381,7 +381,7 @@ pub(super) fn rewrite_description(disk: &dyn Disk, batch: &DamagedBatch) -> io::
             sector.fill(UNREADABLE);
         }
     }
-    window.segment.file.write_blocks(batch.location.offset, AlignedBuffer::default().of(&blocks))?;
+    window.segment.file.write_blocks(batch.location.offset, AlignedBuffer::default().copy_from(&blocks))?;
     window.segment.file.sync_data()
 }
 
@@ -409,7 +409,7 @@ pub(crate) fn remake(disk: &dyn Disk, batch: &DamagedBatch, found: &BTreeMap<Log
     let mut aligned = AlignedBuffer::default();
     for (i, (old, new)) in before.chunks(block).zip(after.chunks(block)).enumerate() {
         if old != new {
-            file.write_blocks(location.offset + (i * block) as u64, aligned.of(new))?;
+            file.write_blocks(location.offset + (i * block) as u64, aligned.copy_from(new))?;
         }
     }
     file.sync_data()?;

@@ -194,7 +194,7 @@ mod tests {
     }
 
     fn encode(entries: &[Entry]) -> (EntryRange, Vec<u8>) {
-        let run = EntryRange::of(&entries.iter().collect::<Vec<_>>());
+        let run = EntryRange::from_entries(&entries.iter().collect::<Vec<_>>());
         let header = BatchHeader { run, previous: None };
         let blocks = BatchEncoder::default()
             .encode(&header, entries.iter().map(RecordRef::from), LOCATION, TAG, SectorMark::First)

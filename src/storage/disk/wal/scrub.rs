@@ -175,9 +175,9 @@ impl Damages {
     }
 
     fn ranges(&self) -> Vec<MarkedRange> {
-        let headers = self.headers.iter().map(MarkedRange::of_header);
-        let stray_bytes = self.stray_bytes.iter().map(|(segment, offset)| MarkedRange::of_rest(segment, *offset));
-        let batches = self.batches.iter().map(|batch| MarkedRange::of_batch(&batch.location));
+        let headers = self.headers.iter().map(MarkedRange::for_header);
+        let stray_bytes = self.stray_bytes.iter().map(|(segment, offset)| MarkedRange::for_rest(segment, *offset));
+        let batches = self.batches.iter().map(|batch| MarkedRange::for_batch(&batch.location));
         headers.chain(stray_bytes).chain(batches).collect()
     }
 

@@ -113,7 +113,7 @@ impl AlignedBuffer {
     }
 
     /// Returns a copy of `bytes`.
-    pub fn of(&mut self, bytes: &[u8]) -> &[u8] {
+    pub fn copy_from(&mut self, bytes: &[u8]) -> &[u8] {
         let copy = self.take(bytes.len());
         copy.copy_from_slice(bytes);
         copy

@@ -153,7 +153,7 @@ impl Segment {
     /// Writes the header again. It is durable when this returns.
     pub fn remake_header(&self) -> io::Result<()> {
         let header = encode_header(self.sequence, self.bytes, self.previous_use);
-        self.file.write_blocks(0, AlignedBuffer::default().of(&header))?;
+        self.file.write_blocks(0, AlignedBuffer::default().copy_from(&header))?;
         self.file.sync_data()
     }
 

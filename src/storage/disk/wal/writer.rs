@@ -333,7 +333,7 @@ impl Wal {
         self.allocator.fits(std::iter::from_fn(|| {
             let group;
             (group, rest) = (!rest.is_empty()).then(|| rest.split_at(count_fitting(rest, self.payload_max())))?;
-            Some(EntryRange::of(group).extent())
+            Some(EntryRange::from_entries(group).extent())
         }))
     }
 
@@ -349,12 +349,12 @@ impl Wal {
             entry.term
         );
         self.taken.check(entry.index, entry.term).expect("consensus appends in order");
-        self.taken.push(&EntryRange::of(&[entry]));
+        self.taken.push(&EntryRange::from_entries(&[entry]));
     }
 
     /// Writes one batch: one write, one fdatasync.
     fn append(&mut self, entries: &[&Entry]) -> io::Result<()> {
-        let run = EntryRange::of(entries);
+        let run = EntryRange::from_entries(entries);
         let extent = run.extent();
         let (segment, location) = self.allocator.allocate(extent)?;
         let header = BatchHeader { run, previous: self.previous };

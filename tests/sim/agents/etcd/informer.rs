@@ -71,7 +71,7 @@ pub struct Informer {
 impl Cache {
     fn next_page(&mut self, world: &mut World, user: &EtcdUser) -> EtcdRequest {
         if self.state == CacheState::Empty {
-            let (key, range_end) = EtcdWorkload::of(world, user).readable_range();
+            let (key, range_end) = EtcdWorkload::new(world, user).readable_range();
             *self = Cache { state: CacheState::Listing, key, range_end, ..Cache::default() };
         }
         let page = KvRequest::RequestRange(RangeRequest {
@@ -159,7 +159,7 @@ impl OpenStream {
             let request = match (world.random.below(3), ids.get(world.random.index(WATCHES_MAX))) {
                 (0, _) => RequestUnion::ProgressRequest(WatchProgressRequest {}),
                 (_, Some(&watch_id)) => RequestUnion::CancelRequest(WatchCancelRequest { watch_id }),
-                (_, None) => RequestUnion::CreateRequest(EtcdWorkload::of(world, &session.user).watch()),
+                (_, None) => RequestUnion::CreateRequest(EtcdWorkload::new(world, &session.user).watch()),
             };
             self.send(world, session, request);
         }

@@ -154,7 +154,7 @@ impl EventHandler for EtcdAgent {
             }
             EtcdJob::Informer(informer) => informer.act(world, &mut session)?,
             EtcdJob::Finishing(answered) if session.open_calls() == 0 => {
-                let request = EtcdWorkload::of(world, &session.user).essentials().into_iter().nth(*answered);
+                let request = EtcdWorkload::new(world, &session.user).essentials().into_iter().nth(*answered);
                 session.call(world, request.expect("a method is left"), None);
             }
             EtcdJob::Finishing(_) | EtcdJob::Done => {}
@@ -208,7 +208,7 @@ fn put_and_list(world: &mut World, session: &mut EtcdSession) {
         session.cancel_any_call(world);
     }
     for _ in 0..world.random.skewed(1, 2) {
-        for request in EtcdWorkload::of(world, &session.user).put_and_list() {
+        for request in EtcdWorkload::new(world, &session.user).put_and_list() {
             session.call(world, request, None);
         }
     }
@@ -223,7 +223,7 @@ fn write(world: &mut World, session: &mut EtcdSession) {
     }
     let calls_max = if dialect == Dialect::Grpc { OPEN_CALLS_MAX } else { 1 };
     if session.open_calls() < calls_max {
-        let request = EtcdWorkload::of(world, &session.user).request(dialect);
+        let request = EtcdWorkload::new(world, &session.user).request(dialect);
         let timeout_ms = world.random.one_in(4).then(|| world.random.skewed(1, 2000));
         session.call(world, request, timeout_ms);
     }

@@ -28,7 +28,7 @@ fn branch(requests: impl IntoIterator<Item = KvRequest>) -> Vec<RequestOp> {
 }
 
 impl<'a> EtcdWorkload<'a> {
-    pub fn of(world: &'a mut World, user: &'a EtcdUser) -> EtcdWorkload<'a> {
+    pub fn new(world: &'a mut World, user: &'a EtcdUser) -> EtcdWorkload<'a> {
         EtcdWorkload { world, user, values: 0 }
     }
 

@@ -69,7 +69,7 @@ fn rows(rounds: &[Vec<Line>]) -> io::Result<Vec<String>> {
         return Err(io::Error::other("a benchmark has not printed all its figures"));
     }
     let row_at = |(at, (name, figures)): (usize, &Line)| {
-        let spread = |column| Spread::of(rounds.iter().map(|lines: &Vec<Line>| lines[at].1[column]).collect());
+        let spread = |column| Spread::from_values(rounds.iter().map(|lines: &Vec<Line>| lines[at].1[column]).collect());
         row(name, (0..figures.len()).filter_map(spread).map(|spread| spread.text_with(rounded)))
     };
     Ok(rounds[0].iter().enumerate().map(row_at).collect())

@@ -12,7 +12,7 @@ pub struct Spread {
 
 impl Spread {
     /// `None`: there are no values.
-    pub fn of(mut values: Vec<f64>) -> Option<Spread> {
+    pub fn from_values(mut values: Vec<f64>) -> Option<Spread> {
         values.sort_by(f64::total_cmp);
         let (low, high) = (*values.first()?, *values.last()?);
         let middle = values.len() / 2;
@@ -43,7 +43,7 @@ pub fn number(value: f64) -> String {
 
 /// The figure that the JSON `pointer` finds in each round.
 pub fn spread(rounds: &[Value], pointer: &str) -> Option<Spread> {
-    Spread::of(rounds.iter().filter_map(|round| round.pointer(pointer)?.as_f64()).collect())
+    Spread::from_values(rounds.iter().filter_map(|round| round.pointer(pointer)?.as_f64()).collect())
 }
 
 /// The median and the range of a figure, or a dash if no round has the figure.
@@ -66,7 +66,7 @@ pub fn rounded(value: f64) -> String {
 
 /// The median and the range of plain numbers, or a dash without any number.
 pub fn cell_of(values: impl IntoIterator<Item = f64>) -> String {
-    Spread::of(values.into_iter().collect()).map_or("-".to_string(), Spread::text)
+    Spread::from_values(values.into_iter().collect()).map_or("-".to_string(), Spread::text)
 }
 
 /// A row for [`table`].
@@ -88,9 +88,9 @@ mod tests {
 
     #[test]
     fn the_median_of_an_even_count_lies_between_the_middle_two() {
-        assert_eq!(Spread::of(vec![4.0, 1.0, 3.0, 2.0]), Some(Spread { low: 1.0, median: 2.5, high: 4.0 }));
-        assert_eq!(Spread::of(vec![7.0]), Some(Spread { low: 7.0, median: 7.0, high: 7.0 }));
-        assert_eq!(Spread::of(Vec::new()), None);
+        assert_eq!(Spread::from_values(vec![4.0, 1.0, 3.0, 2.0]), Some(Spread { low: 1.0, median: 2.5, high: 4.0 }));
+        assert_eq!(Spread::from_values(vec![7.0]), Some(Spread { low: 7.0, median: 7.0, high: 7.0 }));
+        assert_eq!(Spread::from_values(Vec::new()), None);
     }
 
     #[test]

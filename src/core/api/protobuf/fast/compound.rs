@@ -147,7 +147,7 @@ fn transaction(mut message: Reader<'_>) -> Option<CompoundWrite<'_>> {
     while let Some(mut condition) = message.message(1)? {
         let key = condition.bytes(1).filter(|key| !key.is_empty())?;
         let expected = transactions::expected(&mut condition, |_| Bytes::new())?;
-        SimpleExpected::of(&expected).and(condition.end())?;
+        SimpleExpected::from_expected(&expected).and(condition.end())?;
         shortest_bytes += only::<1, _>(ConditionOn(key, &expected)).length();
         cost_bytes += key.len() + COMMAND_OVERHEAD_BYTES;
         keys += 1;

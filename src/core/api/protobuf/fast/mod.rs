@@ -67,7 +67,7 @@ const WRITE_FIELDS: [u32; 3] = [16, 17, 34];
 const ONCE_FIELDS: [u32; 3] = [4, 5, 7];
 
 impl FrequentWrite<'_> {
-    fn of(request: &Request) -> Option<FrequentWrite<'_>> {
+    fn from_request(request: &Request) -> Option<FrequentWrite<'_>> {
         match request {
             Request::Write(operation) => Some(FrequentWrite::Single(operation)),
             Request::Transaction(asked) if transactions::is_frequent(asked) => Some(FrequentWrite::Transaction(asked)),
@@ -153,9 +153,9 @@ pub fn encode_request(id: u64, request: &Request, if_not_leading: IfNotLeading, 
     let request = match request {
         Request::Get { key, revision } => Some(FrequentRequest::Get(Get { key, revision: *revision, by_any })),
         Request::Once { id, write } => {
-            FrequentWrite::of(write).map(|write| FrequentRequest::Once(NumberedWrite(*id, write)))
+            FrequentWrite::from_request(write).map(|write| FrequentRequest::Once(NumberedWrite(*id, write)))
         }
-        other => FrequentWrite::of(other).map(FrequentRequest::Write),
+        other => FrequentWrite::from_request(other).map(FrequentRequest::Write),
     };
     request.is_some_and(|request| encode_frame(&RequestMessage { id, request, if_not_leading }, out))
 }

@@ -74,7 +74,7 @@ fn put_if(mut transaction: Reader<'_>) -> Option<SimpleWrite<'_>> {
     action.end()?;
     condition.bytes(1).filter(|of_condition| *of_condition == key)?;
     // A condition on the value is not simple, so its value needs no copy.
-    let expected = SimpleExpected::of(&transactions::expected(&mut condition, |_| Bytes::new())?)?;
+    let expected = SimpleExpected::from_expected(&transactions::expected(&mut condition, |_| Bytes::new())?)?;
     condition.end().map(|()| SimpleWrite::PutIf { key, value, expected })
 }
 

@@ -7,7 +7,7 @@ use crate::{Command, CommandKind, Request, WriteId};
 impl Command {
     /// The single command for a request whose description says that the leader appends it to the log.
     #[inline]
-    pub fn of_write(request: Request) -> Command {
+    pub fn from_write(request: Request) -> Command {
         match request {
             Request::Write(operation) => operation.into(),
             Request::Writes(operations) => Command { operations: operations.into(), ..CommandKind::List.into() },
@@ -20,7 +20,7 @@ impl Command {
                 session: id.session.0,
                 sequence: id.number,
                 confirmed: id.confirmed,
-                ..Command::of_write(*write)
+                ..Command::from_write(*write)
             },
             Request::Script(_) => unreachable!("only the effects of a script are a command"),
             Request::Run(_) => unreachable!("a run has a command for each write"),
@@ -57,7 +57,7 @@ impl Command {
         }
     }
 
-    /// The reverse of [`Command::of_write`].
+    /// The reverse of [`Command::from_write`].
     pub fn into_request(self) -> Request {
         let Command { session, sequence, confirmed, kind, mut operations, .. } = self;
         let request = match kind {

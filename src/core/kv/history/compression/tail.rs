@@ -33,7 +33,7 @@ struct UntriedVersion {
 
 impl PlainTail {
     /// Picks the bases now, so that the `current` records can be freed before the history is written. `None`: the tail stays plain.
-    pub fn of(versions: &PastVersions, current: &Tree<Record>) -> Option<PlainTail> {
+    pub fn new(versions: &PastVersions, current: &Tree<Record>) -> Option<PlainTail> {
         let offsets = versions.untried();
         if offsets.is_empty() || versions.saved_bytes_from(0) == 0 {
             return None;

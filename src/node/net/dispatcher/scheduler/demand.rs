@@ -40,7 +40,7 @@ impl Demand {
     /// Estimates the demand of a request. Returns `None` if the request bypasses the scheduler. Logins, probes, watches
     /// and backups bypass the scheduler, because they have their own limits.
     #[inline]
-    pub fn of(request: &Request) -> Option<Demand> {
+    pub fn from_request(request: &Request) -> Option<Demand> {
         let description = request.describe();
         let class = match description.handling {
             Handling::Write | Handling::UnnumberedWrite => match description.subject {

@@ -32,7 +32,7 @@ pub struct ForwardedRequest {
 impl Links {
     /// Queues a message of consensus. Drops it if the peer's version does not know this kind of message.
     pub fn on_send(&mut self, io: &mut impl LinkIo, message: Message) {
-        let (to, urgency) = (message.to, Urgency::of(&message));
+        let (to, urgency) = (message.to, Urgency::from_message(&message));
         if !self.links.get(&to).is_some_and(|link| link.knows(&message)) {
             return;
         }

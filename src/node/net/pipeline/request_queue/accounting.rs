@@ -35,7 +35,7 @@ pub(super) struct BytesInFlight {
 
 impl BytesInFlight {
     #[inline(always)]
-    pub fn of(request: &Request) -> BytesInFlight {
+    pub fn from_request(request: &Request) -> BytesInFlight {
         let description = request.describe();
         BytesInFlight {
             writing_bytes: if description.is_write() { description.memory_bytes() } else { 0 },
@@ -44,7 +44,7 @@ impl BytesInFlight {
         }
     }
 
-    pub fn of_answer(reserved_answer_bytes: usize) -> BytesInFlight {
+    pub fn for_answer(reserved_answer_bytes: usize) -> BytesInFlight {
         BytesInFlight { reserved_answer_bytes, ..BytesInFlight::default() }
     }
 

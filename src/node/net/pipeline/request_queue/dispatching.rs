@@ -71,7 +71,7 @@ impl RequestQueue {
                 if !self.may_dispatch(request, *if_not_leading, admission) {
                     return;
                 }
-                let (cost_bytes, bytes) = (request.describe().memory_bytes(), BytesInFlight::of(request));
+                let (cost_bytes, bytes) = (request.describe().memory_bytes(), BytesInFlight::from_request(request));
                 let kind = if request.is_write() { RequestKind::Write } else { RequestKind::Read };
                 if kind == RequestKind::Write {
                     self.in_flight.add_write(request);

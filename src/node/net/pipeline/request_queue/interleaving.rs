@@ -70,7 +70,7 @@ impl RequestQueue {
                 .reserve_interleaved_answer(admission, (keys_of(read), largest_write_bytes), || estimate_answer(read));
             let Some(answer_bytes) = reserved else { return };
             let cost_bytes = read.describe().memory_bytes() + answer_bytes;
-            let bytes = BytesInFlight::of_answer(answer_bytes);
+            let bytes = BytesInFlight::for_answer(answer_bytes);
             self.held_bytes += answer_bytes;
             self.bytes.add(bytes);
             self.in_flight.add_interleaved_read();

@@ -33,7 +33,7 @@ enum WriteOrder {
 
 impl WriteOrder {
     #[inline(always)]
-    fn of(write: &Request) -> WriteOrder {
+    fn from_request(write: &Request) -> WriteOrder {
         if let Request::Script(_) = write {
             WriteOrder::Script
         } else if write.revokes_lease() {
@@ -56,7 +56,7 @@ impl WriteOrder {
 }
 
 pub(super) fn is_ordinary_write(request: &Request) -> bool {
-    request.is_write() && WriteOrder::of(request) == WriteOrder::Ordinary
+    request.is_write() && WriteOrder::from_request(request) == WriteOrder::Ordinary
 }
 
 /// The requests of one connection that are dispatched, and have no answer yet.
@@ -80,7 +80,7 @@ impl RequestsInFlight {
     pub fn admits_write(&self, write: &Request) -> bool {
         let may_follow_writes = || match write {
             Request::Run(_) => self.last_write == WriteOrder::Ordinary,
-            _ => WriteOrder::of(write).may_follow(self.last_write),
+            _ => WriteOrder::from_request(write).may_follow(self.last_write),
         };
         self.reads == 0 && (self.writes == 0 || may_follow_writes())
     }
@@ -106,7 +106,7 @@ impl RequestsInFlight {
     #[inline(always)]
     pub fn add_write(&mut self, write: &Request) {
         self.writes += 1;
-        self.last_write = WriteOrder::of(write);
+        self.last_write = WriteOrder::from_request(write);
     }
 
     #[inline]

@@ -111,7 +111,7 @@ impl<'a> RoutingFacts<'_, 'a> {
     /// Follows the tables at the top of this file.
     #[inline(always)]
     pub fn decide(&self) -> Decision<'a> {
-        let route = Route::of(self.request);
+        let route = Route::from_request(self.request);
         if let Route::Status(_) = route {
             return Decision::Serve;
         }

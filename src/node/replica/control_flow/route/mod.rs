@@ -1,6 +1,6 @@
 //! Describes each request for the router: its [`Route`] names the component that serves it. Pure.
 //!
-//! [`Route::of`] has no wildcard arm, so a new request fails to compile until it has a route. `decision` chooses the node for a
+//! [`Route::from_request`] has no wildcard arm, so a new request fails to compile until it has a route. `decision` chooses the node for a
 //! route, and `control_flow::router` moves the request there.
 
 pub(crate) mod decision;
@@ -91,7 +91,7 @@ pub enum NodeRoute<'a> {
 impl<'a> Route<'a> {
     /// This function is inlined, so that the compiler merges its match with the caller's match on the route.
     #[inline(always)]
-    pub fn of(request: &'a Request) -> Route<'a> {
+    pub fn from_request(request: &'a Request) -> Route<'a> {
         match request.view() {
             RequestView::Lease(&LeaseCommand::Keep(id)) => Route::KeepAlive(id),
             RequestView::Write(_)

@@ -115,16 +115,16 @@ fn only_the_leader_of_its_term_serves_a_forwarded_request() {
 
 #[test]
 fn a_routine_takes_the_route_of_a_write_only_if_it_writes() {
-    assert!(matches!(Route::of(&Instruction::Delete("k".into()).into()), Route::Write));
-    assert!(matches!(Route::of(&Instruction::Survey("k".into()).into()), Route::Read(ReadRoute::Routine(_))));
+    assert!(matches!(Route::from_request(&Instruction::Delete("k".into()).into()), Route::Write));
+    assert!(matches!(Route::from_request(&Instruction::Survey("k".into()).into()), Route::Read(ReadRoute::Routine(_))));
 }
 
 #[test]
 fn a_peer_may_ask_about_this_node_but_gets_no_image_and_no_report() {
     for request in [put(), get(), Request::Status, Request::Storage, Request::Slow(SlowCommand::List)] {
-        assert!(Route::of(&request).is_open_to_peers(), "{request:?}");
+        assert!(Route::from_request(&request).is_open_to_peers(), "{request:?}");
     }
     for request in [Request::WholeImage, Request::ImageChunk { image: 1, chunk: 1 }, Request::Report] {
-        assert!(!Route::of(&request).is_open_to_peers(), "{request:?}");
+        assert!(!Route::from_request(&request).is_open_to_peers(), "{request:?}");
     }
 }

@@ -64,7 +64,7 @@ impl DataGrowth {
     }
 
     /// `stored` is the state before the commands.
-    pub fn of(commands: &[Command], stored: View) -> DataGrowth {
+    pub fn new(commands: &[Command], stored: View) -> DataGrowth {
         let mut sizes: BTreeMap<&[u8], u64> = BTreeMap::new();
         let gross = of_routines(commands.iter(), stored);
         let mut growth = DataGrowth { net: gross as i64, gross };
@@ -209,6 +209,6 @@ mod tests {
         let mut store = Store::new();
         store.on_level(EXPIRY_LEVEL);
         store.apply(&commands[0]);
-        assert_eq!(DataGrowth::of(&commands, store.view()).gross, 0);
+        assert_eq!(DataGrowth::new(&commands, store.view()).gross, 0);
     }
 }

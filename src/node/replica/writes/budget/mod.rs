@@ -166,7 +166,7 @@ impl DataBudget {
     }
 
     fn quota_balance(&self, state: &StateMachine) -> Option<QuotaBalance> {
-        self.quota_bytes.map(|bytes| QuotaBalance::of(state.store().view(), bytes, self.smallest))
+        self.quota_bytes.map(|bytes| QuotaBalance::new(state.store().view(), bytes, self.smallest))
     }
 
     pub fn quota_available_bytes(&self, state: &StateMachine) -> Option<u64> {
@@ -333,7 +333,7 @@ impl DataBudget {
         let locks_bytes_max = (!refuses_all_puts).then(|| reserve_bytes(limit));
         let mut refused_bytes = None;
         batch.refuse_if(&refusal, effects, |commands: &[Command]| {
-            let growth = DataGrowth::of(commands, store.view());
+            let growth = DataGrowth::new(commands, store.view());
             let fits = if refuses_all_puts { !commands.iter().any(Command::may_grow) } else { headroom.take(&growth) };
             let is_admitted = fits
                 || lock_keys(commands, store.view()).is_some_and(|keys| {

@@ -28,7 +28,7 @@ fn is_most_of(bytes: u64, limit: u64) -> bool {
 }
 
 impl QuotaBalance {
-    pub fn of(view: View<'_>, quota_bytes: u64, memory: Option<DataLimit>) -> QuotaBalance {
+    pub fn new(view: View<'_>, quota_bytes: u64, memory: Option<DataLimit>) -> QuotaBalance {
         let history = view.history();
         QuotaBalance {
             plain_bytes: view.bytes()

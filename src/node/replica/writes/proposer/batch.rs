@@ -115,7 +115,7 @@ impl WriteBatch<'_> {
             let count = fitting_into_entry(rest.as_slice());
             let in_entry = &rest.as_slice()[..count];
             let data = encode_entry(times, in_entry);
-            let repeatable = RepeatableWrite::of(times, in_entry, &data);
+            let repeatable = RepeatableWrite::new(times, in_entry, &data);
             if let Some(attempt) = repeatable.as_ref().and_then(|retry| writes.find_attempt(retry)) {
                 let retry = rest.next().expect("the entry has one write");
                 if let Some(earlier) = writes.replace_attempt(turn.now, attempt, retry) {

@@ -231,7 +231,7 @@ impl EmbeddedCluster {
     fn bootstrap(&self) -> Members {
         let member = |id: NodeId| Member { id, instance: None, address: address_of(id).into() };
         let voters = self.ids().into_iter().map(member).collect();
-        Members::of(self.cluster, voters)
+        Members::new(self.cluster, voters)
     }
 
     /// Ends the threads of node `id` as a kill would. The node does not write the rest of its queue. Its peers learn

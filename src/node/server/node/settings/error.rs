@@ -193,7 +193,7 @@ impl Wording {
 
     fn name(self, setting: Setting) -> String {
         match (self, setting.option) {
-            (Wording::Options(names), Some(option)) => names.of(option),
+            (Wording::Options(names), Some(option)) => names.name(option),
             _ => setting.field.to_string(),
         }
     }
@@ -217,7 +217,7 @@ impl Wording {
 
     fn fewer_peers(self) -> String {
         match self {
-            Wording::Options(names) => format!("name fewer with {}", names.of(NodeOption::Peer)),
+            Wording::Options(names) => format!("name fewer with {}", names.name(NodeOption::Peer)),
             Wording::Fields => "name fewer peers".to_string(),
         }
     }

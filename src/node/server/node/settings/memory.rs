@@ -45,7 +45,8 @@ pub(crate) fn budget_sizing(limits: &NetLimits, settings: &MoreSettings) -> Budg
 /// Lowers the default memory for the log to its share.
 pub(crate) fn within_log_share(mut tuning: Tuning, settings: &MoreSettings) -> Tuning {
     if !settings.has_named_log_memory && tuning.log_memory_bytes_max == LOG_MEMORY_BYTES_MAX {
-        tuning.log_memory_bytes_max = LOG_MEMORY_BYTES_MAX.min(MemoryShares::of(settings.memory_bytes_max).log_bytes());
+        tuning.log_memory_bytes_max =
+            LOG_MEMORY_BYTES_MAX.min(MemoryShares::from_memory(settings.memory_bytes_max).log_bytes());
     }
     tuning
 }

@@ -93,7 +93,7 @@ fn log_hold(hold: Option<UpgradeHold>, oldest_reader: Release) {
 /// Says how long the threads poll before they sleep, and why.
 fn describe_spin(decision: SpinDecision, names: OptionNames) -> String {
     let why = match decision {
-        SpinDecision::Set(_) => format!("as {} says", names.of(NodeOption::SpinUs)),
+        SpinDecision::Set(_) => format!("as {} says", names.name(NodeOption::SpinUs)),
         SpinDecision::OneCore => "this process has one core at most".to_string(),
         SpinDecision::Measured { wake } => format!("waking a thread takes {} us here", wake.as_micros()),
         SpinDecision::Busy => "this machine is too busy to measure how long a wake takes".to_string(),
@@ -130,7 +130,8 @@ fn first_line(resolved: &ResolvedStart) -> String {
         data_dir.display(),
         limits.connections_max,
         limits.requests_max,
-        sizing.budget_bytes(limits.buffered_bytes_max, MemoryShares::of(more.memory_bytes_max).beside(0)) >> 20,
+        sizing.budget_bytes(limits.buffered_bytes_max, MemoryShares::from_memory(more.memory_bytes_max).beside(0))
+            >> 20,
         tuning.election_timeout_min.as_millis(),
         tuning.election_timeout_max.as_millis(),
         tuning.heartbeat.as_millis(),

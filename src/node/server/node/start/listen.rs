@@ -59,7 +59,7 @@ pub enum ListenError {
 
 impl Worded for ListenError {
     fn worded(&self, names: OptionNames) -> String {
-        self.sentence(|option| names.of(option))
+        self.sentence(|option| names.name(option))
     }
 }
 
@@ -139,7 +139,7 @@ pub(crate) fn about_reach(
     names: OptionNames,
 ) -> Option<String> {
     let Settings { listen, advertise, .. } = settings;
-    let listen_option = names.of(NodeOption::Listen);
+    let listen_option = names.name(NodeOption::Listen);
     if !is_local(bound.ip()) {
         return about_open_port(&listen_option, listen, bound, tls);
     }
@@ -150,7 +150,7 @@ pub(crate) fn about_reach(
             "only this machine can reach {}, and the other nodes and clients are told {advertise}: to let other \
              machines in, use {listen_option} 0.0.0.0:{port} {} {advertise}",
             shown(listen, bound),
-            names.of(NodeOption::Advertise)
+            names.name(NodeOption::Advertise)
         ));
     }
     // Client commands ask 127.0.0.1 by default.
@@ -176,7 +176,7 @@ pub fn about_open_port(option: &str, listen: &str, bound: SocketAddr, tls: Optio
 pub(crate) fn about_certificate(advertise: &str, tls: &NodeTls, names: OptionNames) -> Option<String> {
     let (host, _) = advertise.rsplit_once(':')?;
     (!tls.certificates.trust().names(host)).then(|| {
-        let option = names.of(NodeOption::Advertise);
+        let option = names.name(NodeOption::Advertise);
         format!("the certificate lacks the name {host}, so clients refuse this node at {advertise}; add the name, or change {option}")
     })
 }

@@ -38,11 +38,11 @@ impl NamedMember {
     pub(super) fn bootstrap(&self, settings: &Settings, cluster: ClusterId) -> Members {
         let member = |id: NodeId, address: &str| Member { id, instance: None, address: address.into() };
         let waiting =
-            Members { learners: vec![member(settings.id, &settings.advertise)], ..Members::of(cluster, Vec::new()) };
+            Members { learners: vec![member(settings.id, &settings.advertise)], ..Members::new(cluster, Vec::new()) };
         match &self.start {
             MemberStart::Form(profiles) => {
                 let voters = profiles.iter().map(|(id, profile)| member(*id, profile.address())).collect();
-                Members { profiles: profiles.clone(), ..Members::of(cluster, voters) }
+                Members { profiles: profiles.clone(), ..Members::new(cluster, voters) }
             }
             MemberStart::Join(profiles) => Members { profiles: profiles.clone(), ..waiting },
             MemberStart::Resume => waiting,

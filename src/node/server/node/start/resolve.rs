@@ -135,12 +135,12 @@ pub(super) fn bootstrap(settings: &Settings, more: &MoreSettings, joins: bool) -
     let member = |id: NodeId, address: &str| Member { id, instance: None, address: address.into() };
     if joins {
         let own = member(settings.id, &settings.advertise);
-        return Ok(Members { learners: vec![own], ..Members::of(cluster, Vec::new()) });
+        return Ok(Members { learners: vec![own], ..Members::new(cluster, Vec::new()) });
     }
     let mut voters: Vec<Member> = settings.peers.iter().map(|(id, address)| member(*id, address)).collect();
     voters.push(member(settings.id, &settings.advertise));
     voters.sort_by_key(|member| member.id);
-    Ok(Members::of(cluster, voters))
+    Ok(Members::new(cluster, voters))
 }
 
 /// The other members and their addresses.

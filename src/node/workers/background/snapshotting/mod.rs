@@ -292,7 +292,7 @@ impl Snapshotter {
     /// Answers the clients if there is a snapshot that includes the entry `at_least`. Otherwise, asks for a new one.
     fn satisfy(&mut self, now: Moment, at_least: LogIndex, exits: &mut impl EventSink) -> Result<(), TaskFailure> {
         if let Some((about, bytes)) = self.newest(now, at_least, exits)? {
-            self.tell(EndedSnapshot::of(&about, bytes), exits);
+            self.tell(EndedSnapshot::new(&about, bytes), exits);
         } else if self.job.is_none() {
             exits.to_consensus(ConsensusEvent::SnapshotDue);
         }
@@ -404,7 +404,7 @@ impl Snapshotter {
             }
             SnapshotStep::Waits => self.due_at = Some(now + DURABLE_RETRY),
             SnapshotStep::Done(snapshot) => {
-                let ended = EndedSnapshot::of(job.about(), snapshot.bytes() + self.snapshots.history_bytes());
+                let ended = EndedSnapshot::new(job.about(), snapshot.bytes() + self.snapshots.history_bytes());
                 self.on_taken(now, snapshot, exits)?;
                 self.tell(ended, exits);
             }

@@ -18,7 +18,7 @@ fn id(index: u64) -> EntryId {
 fn state(index: u64) -> FrozenState {
     let records = Store::new().freeze();
     let members = (LogIndex(1), members().into());
-    let about = SnapshotAbout::of(&records, id(index), SNAPSHOTS_LEVEL, 0, members);
+    let about = SnapshotAbout::new(&records, id(index), SNAPSHOTS_LEVEL, 0, members);
     FrozenState { about, records }
 }
 
@@ -122,7 +122,7 @@ fn two_snapshots() -> Snapshots {
     for index in [4, 6] {
         let records = Store::new().freeze();
         let members = (LogIndex(1), members().into());
-        let about = SnapshotAbout::of(&records, noop(index, 2).id(), SNAPSHOTS_LEVEL, 0, members);
+        let about = SnapshotAbout::new(&records, noop(index, 2).id(), SNAPSHOTS_LEVEL, 0, members);
         let mut job = snapshots.begin(about, records);
         let snapshot = loop {
             if let SnapshotStep::Done(snapshot) = job.step().unwrap() {

@@ -77,9 +77,9 @@ fn sample(mode: AccessMode) -> Store {
 
 fn origin(store: &Store) -> (ImageHead, SnapshotAbout) {
     let last = EntryId { index: LogIndex(123), term: Term(4) };
-    let members = (LogIndex(1), Members::of(ClusterId(7), Vec::new()).into());
+    let members = (LogIndex(1), Members::new(ClusterId(7), Vec::new()).into());
     let head = ImageHead { taken_ms: 1_790_000_000_123, cluster_name: "origin".to_string() };
-    (head, SnapshotAbout::of(&store.freeze_for_backup(), last, ACCESS_LEVEL, NOW_MS, members))
+    (head, SnapshotAbout::new(&store.freeze_for_backup(), last, ACCESS_LEVEL, NOW_MS, members))
 }
 
 fn all_of(mut source: impl Read) -> Vec<u8> {
@@ -244,7 +244,10 @@ fn a_restore_with_a_bump_changes_only_the_revision() {
     etcd.set("key", &revision_key(1000), b"");
     let (bumped, warnings) = restored(&etcd);
     assert_eq!((bumped.view().revision(), &warnings[..]), (Revision(1000), ""));
-    assert_eq!(bumped.view().digest(), Digest::of_state(store.view().digest(), Revision(REVISION)).at(Revision(1000)));
+    assert_eq!(
+        bumped.view().digest(),
+        Digest::from_state(store.view().digest(), Revision(REVISION)).at(Revision(1000))
+    );
 }
 
 #[test]

@@ -21,11 +21,11 @@ impl Listing {
     /// Asks the leader, and then each member.
     pub fn ask(client: &mut Client) -> Result<Listing, Error> {
         let list = client.members()?;
-        Ok(Listing::of(client, list))
+        Ok(Listing::new(client, list))
     }
 
     /// Asks each member of `list` for its status, all at the same time.
-    pub fn of(client: &Client, list: MemberList) -> Listing {
+    pub fn new(client: &Client, list: MemberList) -> Listing {
         let statuses = std::thread::scope(|scope| {
             let ask = |member: &MemberStatus| {
                 let address = member.address.to_string();

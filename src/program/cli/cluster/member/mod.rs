@@ -283,7 +283,7 @@ impl ChangeArgs {
         let (mut client, json) = (self.server.client(), self.server.answers.json);
         match change(&mut client, wanted, self.force) {
             // The answer of a leader that has removed itself lacks the progress of the others.
-            Ok(answer) => show(&Listing::ask(&mut client).unwrap_or_else(|_| Listing::of(&client, answer)), json),
+            Ok(answer) => show(&Listing::ask(&mut client).unwrap_or_else(|_| Listing::new(&client, answer)), json),
             Err(error) if error.is(ErrorCode::NoLeader) => {
                 output::fail(&error, &format!("{}. {WITHOUT_QUORUM}", sentence(&error)), json)
             }
@@ -376,7 +376,7 @@ impl JoiningArgs {
                 match interrupt.is_set() {
                     true => exit,
                     false => {
-                        let listing = Listing::ask(&mut client).unwrap_or_else(|_| Listing::of(&client, answer));
+                        let listing = Listing::ask(&mut client).unwrap_or_else(|_| Listing::new(&client, answer));
                         exit.max(show(&listing, self.json))
                     }
                 }

@@ -111,7 +111,7 @@ impl When {
         }
     }
 
-    fn of(self, said: &StageLatency) -> &Percentiles {
+    fn percentiles(self, said: &StageLatency) -> &Percentiles {
         match self {
             When::Lately => &said.lately,
             When::SinceTheStart => &said.total,
@@ -127,7 +127,7 @@ fn table(latency: &Latency, when: When) -> String {
             Some(peer) => format!("{} of node {peer}", said.stage.name()),
             None => said.stage.name().to_string(),
         };
-        rows.push(row(stage, when.of(said)));
+        rows.push(row(stage, when.percentiles(said)));
     }
     let widths: [usize; 7] =
         std::array::from_fn(|column| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0));

@@ -175,7 +175,7 @@ pub fn run(args: StatusArgs) -> Exit {
             output::line(&mut out, &object);
         }
         false => {
-            let style = Style::of_stdout();
+            let style = Style::for_stdout();
             out.extend_from_slice(table(&cluster_status, members.as_ref(), style).as_bytes());
             out.extend_from_slice(stored.lines(SystemTime::now(), style).as_bytes());
             out.extend_from_slice(stored.quotas().map(quotas::lines).unwrap_or_default().as_bytes());

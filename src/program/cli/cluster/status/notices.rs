@@ -12,7 +12,7 @@ pub fn lines<'a>(reports: impl Iterator<Item = &'a StoredData>) -> String {
     let mut reporters: BTreeMap<&str, Vec<NodeId>> = BTreeMap::new();
     for health in reports.filter_map(|stored| stored.health.as_ref()) {
         for notice in health.problems.iter().filter(|problem| problem.is_notice()) {
-            let is_of_cluster = ProblemKind::of_code(&notice.code).is_some_and(is_about_cluster);
+            let is_of_cluster = ProblemKind::from_code(&notice.code).is_some_and(is_about_cluster);
             reporters.entry(&notice.message).or_default().extend((!is_of_cluster).then_some(health.node));
         }
     }

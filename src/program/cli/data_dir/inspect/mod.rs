@@ -100,7 +100,7 @@ fn look(args: &InspectArgs) -> Result<Exit, OpenError> {
             listed
         }
         None if args.json => emit_json(&json(&found)),
-        None => emit(text(&found, Style::of_stdout()).as_bytes()),
+        None => emit(text(&found, Style::for_stdout()).as_bytes()),
     };
     Ok(printed.max(if found.is_intact() { Exit::Done } else { Exit::Refused }))
 }

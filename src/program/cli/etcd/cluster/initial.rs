@@ -118,7 +118,7 @@ mod tests {
     use crate::etcd::cluster::own_profile;
 
     fn founders(cluster: &str) -> Result<BTreeMap<NodeId, MemberProfile>, String> {
-        let flags = Flags::of(&format!(
+        let flags = Flags::from_line(&format!(
             "--name a --initial-advertise-peer-urls http://127.0.0.1:1 --initial-cluster {cluster}"
         ));
         InitialCluster::parse(&flags)?.founders(&own_profile(&flags))

@@ -188,7 +188,7 @@ impl Flags {
     }
 
     #[cfg(test)]
-    pub fn of(line: &str) -> Flags {
+    pub fn from_line(line: &str) -> Flags {
         let words: Vec<OsString> = line.split_whitespace().map(OsString::from).collect();
         command_line::parse(&words).unwrap().with_own_cluster()
     }

@@ -9,7 +9,7 @@ fn no_start(line: &str) -> NoStart {
 }
 
 fn with_variables(line: &str, variables: &[(&str, &str)]) -> Result<Flags, String> {
-    Flags::of(line).complete(variables.iter().map(|(name, value)| (name.into(), value.into())))
+    Flags::from_line(line).complete(variables.iter().map(|(name, value)| (name.into(), value.into())))
 }
 
 #[test]
@@ -25,7 +25,7 @@ fn no_flag_about_security_is_ignored() {
 fn each_flag_has_one_row_and_its_default_never_stops_the_start() {
     for flag in table::all() {
         assert_eq!(table::all().filter(|other| other.name == flag.name).count(), 1, "{}", flag.name);
-        let lines = checks::check(&Flags::of(&format!("--{}={}", flag.name, flag.default))).unwrap();
+        let lines = checks::check(&Flags::from_line(&format!("--{}={}", flag.name, flag.default))).unwrap();
         let warns = matches!(flag.effect, Effect::Ignored(_)) || flag.kind == Kind::Names;
         assert_eq!(lines.len(), usize::from(warns), "{}", flag.name);
     }
@@ -33,7 +33,7 @@ fn each_flag_has_one_row_and_its_default_never_stops_the_start() {
 
 #[test]
 fn the_command_line_has_the_syntax_of_go() {
-    let flags = Flags::of(
+    let flags = Flags::from_line(
         "-name a --name=b=c --auto-tls -pre-vote=F --quota-backend-bytes -1 --max-txn-ops 0x10 --max-wals 010 -v \
          --experimental-watch-progress-notify-interval 1m.5s --listen-peer-urls http://b:1,http://a:1,http://b:1 --",
     );
@@ -97,7 +97,7 @@ fn discovery_stops_only_a_member_without_data() {
 
 #[test]
 fn each_feature_gate_gets_its_line() {
-    let flags = Flags::of("--feature-gates InitialCorruptCheck=true --feature-gates LeaseCheckpoint=false");
+    let flags = Flags::from_line("--feature-gates InitialCorruptCheck=true --feature-gates LeaseCheckpoint=false");
     assert_eq!(checks::check(&flags).unwrap().len(), 2);
 }
 
@@ -202,7 +202,8 @@ fn a_list_of_urls_outlasts_an_empty_value_and_one_of_its_own_urls() {
         ("http://a:1,http://b:1", "http://c:1", "http://c:1"),
         ("", "HTTP://user:secret@a:1?query#fragment", "http://a:1"),
     ] {
-        let flags = Flags::of(&format!("--initial-advertise-peer-urls={first} --initial-advertise-peer-urls={second}"));
+        let flags =
+            Flags::from_line(&format!("--initial-advertise-peer-urls={first} --initial-advertise-peer-urls={second}"));
         assert_eq!(url_texts(&flags.urls("initial-advertise-peer-urls")).join(","), expected);
     }
     let flags = with_variables("--listen-client-urls=http://127.0.0.1:1 --advertise-client-urls=", &[]).unwrap();
@@ -219,7 +220,7 @@ fn the_default_cluster_follows_the_name_even_if_it_is_written_out() {
 #[test]
 fn a_default_url_that_etcd_would_replace_gets_a_warning() {
     for (host, count) in [("0.0.0.0", 1), ("127.0.0.1", 0)] {
-        let lines = checks::check(&Flags::of(&format!("--listen-peer-urls=http://{host}:1"))).unwrap();
+        let lines = checks::check(&Flags::from_line(&format!("--listen-peer-urls=http://{host}:1"))).unwrap();
         assert_eq!(lines.len(), count, "{lines:?}");
     }
 }
@@ -248,7 +249,7 @@ fn allowed_names_count_as_they_are_written() {
         assert_eq!(flags.list("peer-cert-allowed-cn"), expected, "{value}");
         assert_eq!(checks::check(&flags).unwrap().len(), warnings, "{value}");
     }
-    let flags = Flags::of("--peer-cert-allowed-cn= --host-whitelist=");
+    let flags = Flags::from_line("--peer-cert-allowed-cn= --host-whitelist=");
     assert_eq!((flags.list("peer-cert-allowed-cn"), flags.list("host-whitelist")), (vec![], vec![""]));
     assert!(!file::parse(b"host-whitelist: ''").unwrap().is_given("host-whitelist"));
 }

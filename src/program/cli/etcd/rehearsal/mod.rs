@@ -43,7 +43,7 @@ pub fn run(args: &RehearsalArgs, flags: &Flags) -> Result<Exit, String> {
     lines.extend(section("warnings", warnings));
     lines.extend(section("differences from etcd", differences::list(flags, &setup, &data)));
     lines.extend([String::new(), conclusion(content, &data, &clients)]);
-    lines.extend(expectations(&setup, &data, Style::of_stdout()));
+    lines.extend(expectations(&setup, &data, Style::for_stdout()));
     Ok(emit((lines.join("\n") + "\n").as_bytes()))
 }
 

@@ -376,7 +376,7 @@ mod tests {
             ),
         ];
         for (words, expected) in cases {
-            let error = load(&Flags::of(&words.join(" ")), folder.path()).err().unwrap_or_default();
+            let error = load(&Flags::from_line(&words.join(" ")), folder.path()).err().unwrap_or_default();
             assert!(error.contains(expected), "{words:?}: {error}");
         }
         assert_eq!(folder.path().read_dir().unwrap().count(), 0);
@@ -385,7 +385,7 @@ mod tests {
     #[test]
     fn a_load_without_writing_makes_its_certificates_in_memory() {
         let folder = tempfile::tempdir().unwrap();
-        let flags = Flags::of(&format!("{CLIENTS} {PEERS} --auto-tls --peer-auto-tls"));
+        let flags = Flags::from_line(&format!("{CLIENTS} {PEERS} --auto-tls --peer-auto-tls"));
         let tls = load_without_writing(&flags, folder.path()).unwrap();
         assert!([tls.clients, tls.peers].iter().flatten().all(|tls| tls.certificates.trust().names("127.0.0.1")));
         assert_eq!(folder.path().read_dir().unwrap().count(), 0);
@@ -395,7 +395,7 @@ mod tests {
     fn a_self_signed_certificate_has_the_hosts_and_the_validity_of_its_first_start() {
         let folder = tempfile::tempdir().unwrap();
         for years in [3, 9] {
-            let flags = Flags::of(&format!("{CLIENTS} --auto-tls --self-signed-cert-validity={years}"));
+            let flags = Flags::from_line(&format!("{CLIENTS} --auto-tls --self-signed-cert-validity={years}"));
             let certificates = load(&flags, folder.path()).unwrap().clients.unwrap().certificates;
             let left = certificates.expires().duration_since(SystemTime::now()).unwrap();
             assert_eq!(left.as_secs().div_ceil(86_400), 3 * 365);

@@ -223,12 +223,12 @@ impl Import<'_> {
         if found.is_file() {
             let start = file.stream_position()?;
             size = found.len().saturating_sub(start);
-            self.check(Records::of(file.try_clone()?, rules.clone())?, size)?;
+            self.check(Records::new(file.try_clone()?, rules.clone())?, size)?;
             file.seek(SeekFrom::Start(start))?;
         }
         // On a terminal, a bar would overwrite the line that the user types.
         let progress = (!file.is_terminal()).then(|| Progress::new("import"));
-        self.store(Records::of(file, rules.clone())?, size, progress)
+        self.store(Records::new(file, rules.clone())?, size, progress)
     }
 
     /// Reads all lines, and writes nothing.
@@ -307,7 +307,7 @@ impl Import<'_> {
     fn send(&mut self) -> Result<(), ImportError> {
         let Group { operations, positions, .. } = std::mem::take(&mut self.group);
         let mut answered = 0;
-        let _waiting = (self.keys == 0 && !positions.is_empty()).then(|| Waiting::of(&self.client));
+        let _waiting = (self.keys == 0 && !positions.is_empty()).then(|| Waiting::new(&self.client));
         self.writes.send(&mut self.client, &operations, |answer| {
             let InputPosition { line, skip } = positions[answered];
             match answer {

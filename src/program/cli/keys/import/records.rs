@@ -66,7 +66,7 @@ struct Batch {
 }
 
 impl Records {
-    pub fn of(input: File, rules: Rules) -> io::Result<Records> {
+    pub fn new(input: File, rules: Rules) -> io::Result<Records> {
         let shape = if input.is_terminal() { TextShape::typed() } else { TextShape::default() };
         let lines = Lines::in_parts(RECORD_BYTES_MAX, TypedLines::new(input, Discard::UntilEnd))?;
         let (to_import, batches) = bounded(BATCHES_MAX);

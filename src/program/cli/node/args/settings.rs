@@ -37,14 +37,15 @@ impl NodeArgs {
         let settings = self.unchecked();
         let names = self.option_names;
         self.check_own_entry()?;
-        checks::members(&settings).map_err(|error| OptionsError::of_settings(&error, names))?;
+        checks::members(&settings).map_err(|error| OptionsError::from_settings(&error, names))?;
         check_cluster_name(&self.cluster).map_err(|why| OptionsError::new(&["cluster"], why))?;
         self.check_addresses()?;
         self.check_suffix()?;
         // The options of leases must make sense even while leases are off.
         let leases = Some(self.lease_options());
         let tuning = Tuning { leases, ..settings.tuning.clone() };
-        checks::timings(&tuning, SettingsSource::Options).map_err(|error| OptionsError::of_settings(&error, names))?;
+        checks::timings(&tuning, SettingsSource::Options)
+            .map_err(|error| OptionsError::from_settings(&error, names))?;
         self.check_ranges()?;
         let mut warnings = self.warnings();
         warnings.extend(self.http.warning(names).into_iter().chain(self.tls.warning()).chain(self.own_entry_warning()));
@@ -126,7 +127,7 @@ impl NodeArgs {
                 "--{} {value} stands for every interface, so nobody can dial it; name the host of that node",
                 option.long()
             );
-            return Err(OptionsError::of(*option, why));
+            return Err(OptionsError::from_sentence(*option, why));
         }
         let is_elsewhere = |(.., address): &&(NodeOption, String, &Address)| {
             !address.is_loopback() && !resolves_to_this_machine(&address.to_string())
@@ -254,9 +255,9 @@ impl NodeArgs {
         if range.contains(&value) {
             return Ok(());
         }
-        let name = self.option_names.of(option);
+        let name = self.option_names.name(option);
         let why = format!("{name} {value} is out of range; use {} to {}", range.start(), range.end());
-        Err(OptionsError::of(option, why))
+        Err(OptionsError::from_sentence(option, why))
     }
 
     fn warnings(&self) -> Vec<String> {
@@ -269,7 +270,7 @@ impl NodeArgs {
             warnings.push(format!(
                 "a lease of {} ms runs out before the next heartbeat ({} {}), so most reads ask a majority",
                 lease.as_millis(),
-                self.option_names.of(NodeOption::HeartbeatMs),
+                self.option_names.name(NodeOption::HeartbeatMs),
                 self.heartbeat_ms
             ));
         }
@@ -278,7 +279,7 @@ impl NodeArgs {
         {
             warnings.push(format!(
                 "{} {buffered} lets clients take more than half of the {memory} MiB of memory, which can get the node killed; omit it",
-                self.option_names.of(NodeOption::BufferedMib)
+                self.option_names.name(NodeOption::BufferedMib)
             ));
         }
         let count = self.other_peers().count() + 1;

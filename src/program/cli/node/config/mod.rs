@@ -174,7 +174,7 @@ impl Sources {
         arguments.windows(2).filter(|pair| pair[0] == "--certs").try_for_each(secrets::check_words)?;
         // The real parser reports wrong usage.
         let Some(Ok(given)) = own.map(|own| partial().try_get_matches_from(own)) else { return Ok(Sources::default()) };
-        let mut sources = Sources::of_command_line(&given);
+        let mut sources = Sources::from_command_line(&given);
         variables::check_names(arguments)?;
         sources.add(variables::read())?;
         if let Some(config) = sources.0.get("config") {
@@ -204,7 +204,7 @@ impl Sources {
         Ok(sources.0.iter().map(|(name, sourced)| (name.clone(), sourced.arguments(name).collect())).collect())
     }
 
-    fn of_command_line(given: &ArgMatches) -> Sources {
+    fn from_command_line(given: &ArgMatches) -> Sources {
         let sourced = |(name, option): (&str, &Arg)| {
             let id =
                 Some(option.get_id().as_str()).filter(|id| given.value_source(id) == Some(ValueSource::CommandLine))?;

@@ -110,7 +110,7 @@ pub fn run(args: RevertArgs) -> Exit {
 fn revert(args: &RevertArgs, old: OldState, client: &mut Client, report: &mut RevertReport) -> Result<Exit, Failure> {
     let range = named_keys(args.prefix.clone().expect("only --resume needs no prefix"), args.exact);
     let mut comparison = StateComparison::begin(client, range, old, None)?;
-    let head = PlanHead { space: KeySpace::of(client)?, revision: comparison.new.revision };
+    let head = PlanHead { space: KeySpace::from_client(client)?, revision: comparison.new.revision };
     let path = args.plan.clone().unwrap_or_else(|| format!("revert-{}.plan", head.revision).into());
     let mut writer = (!args.dry_run).then(|| PlanWriter::create(&path, head)).transpose()?;
     let is_wanted = |difference: &Difference| !args.only_deleted || difference.new.is_none();
@@ -177,7 +177,7 @@ fn obstacle_of(
 }
 
 fn resume(path: &Path, client: &mut Client, report: &mut RevertReport) -> Result<Exit, Failure> {
-    let (plan, space) = (RevertPlan::open(path)?, KeySpace::of(client)?);
+    let (plan, space) = (RevertPlan::open(path)?, KeySpace::from_client(client)?);
     let planned = &plan.head.space;
     if planned.cluster != space.cluster {
         let message = format!(

@@ -325,7 +325,7 @@ fn judge(
     }
     let settings = WalSettings { log_memory_bytes_max: 0, ..WalSettings::default() };
     let mut ignore = |_| {};
-    let progress = &mut Progress::of_batches(&mut ignore, on_batch);
+    let progress = &mut Progress::for_batches(&mut ignore, on_batch);
     ScannedLog::read(disk, origin, &names, known.slots, known.mark.cloned(), &settings, progress).map(Some)
 }
 

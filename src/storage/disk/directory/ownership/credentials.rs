@@ -25,14 +25,14 @@ pub(super) struct ThreadCredentials {
 }
 
 impl ThreadCredentials {
-    fn of_thread() -> io::Result<ThreadCredentials> {
+    fn for_thread() -> io::Result<ThreadCredentials> {
         let capabilities = capabilities(None)?.effective;
         Ok(ThreadCredentials { user: geteuid(), group: getegid(), further_groups: getgroups()?, capabilities })
     }
 
     /// After an error, the thread has its earlier credentials.
     pub fn switch_to(&self) -> io::Result<Switch> {
-        let before = ThreadCredentials::of_thread()?;
+        let before = ThreadCredentials::for_thread()?;
         OF_ROOT.get_or_init(|| before.clone());
         let switch = Switch { before, _same_thread: PhantomData };
         self.apply()?;

@@ -62,7 +62,7 @@ type Visitor<'a> = dyn FnMut(&Inode, &Inode, Usage) -> Result<(), OpenError> + '
 
 impl<'a> Entries<'a> {
     /// Empty if the directory does not exist yet.
-    pub fn of_node(location: &'a Location) -> io::Result<Entries<'a>> {
+    pub fn for_node(location: &'a Location) -> io::Result<Entries<'a>> {
         let directory = &location.nearest;
         if !matches!(location.target, Target::Directory) {
             return Ok(Entries { directory, names: Vec::new() });
@@ -72,7 +72,7 @@ impl<'a> Entries<'a> {
     }
 
     /// The files of etcd's log in its `--wal-dir`.
-    pub fn of_etcd_log(directory: &'a Inode) -> io::Result<Entries<'a>> {
+    pub fn for_etcd_log(directory: &'a Inode) -> io::Result<Entries<'a>> {
         let names = directory.names()?.into_iter().filter(|name| name.as_encoded_bytes().ends_with(b".wal")).collect();
         Ok(Entries { directory, names })
     }

@@ -109,7 +109,7 @@ pub(super) struct RefusedLink {
 
 impl Location {
     /// Refuses a path with a link that another user than root could have placed.
-    pub fn of(path: &Path) -> Result<Location, OpenError> {
+    pub fn find(path: &Path) -> Result<Location, OpenError> {
         let location = Location::through_all_links(path)?;
         location.check_links()?;
         Ok(location)

@@ -36,12 +36,12 @@ impl OwnerRights {
             return Ok(OwnerRights::default());
         }
         let location = Location::through_all_links(data_dir)?;
-        let entries = Entries::of_node(&location)?;
+        let entries = Entries::for_node(&location)?;
         match choose(data_dir, &location, &entries)? {
-            Choice::Root { warning } => Ok(OwnerRights::of_root(warning)),
+            Choice::Root { warning } => Ok(OwnerRights::for_root(warning)),
             // A file system can refuse a change of owner.
             Choice::User(ids) => become_owner(data_dir, &location, &ids, &[entries])
-                .or_else(|why| Ok(OwnerRights::of_root(Some(warning_about(data_dir, &why))))),
+                .or_else(|why| Ok(OwnerRights::for_root(Some(warning_about(data_dir, &why))))),
         }
     }
 
@@ -60,13 +60,13 @@ impl OwnerRights {
             return Ok(OwnerRights::default());
         }
         let directory = Location::through_all_links(data_dir)?;
-        let choice = Entries::of_node(&directory).ok().and_then(|entries| choose(data_dir, &directory, &entries).ok());
+        let choice = Entries::for_node(&directory).ok().and_then(|entries| choose(data_dir, &directory, &entries).ok());
         let Some(Choice::User(node_user)) = choice else { return Ok(OwnerRights::default()) };
         let location = Location::through_all_links(path)?;
         match location.refused_link.as_ref().filter(|link| link.ends_path) {
             // A user has chosen the file, so root's rights must not reach it.
             Some(link) => assume_log_user(&location, &node_user).map_err(|_| io::Error::other(link.refusal.clone())),
-            None => Ok(assume_log_user(&location, &UserAndGroup::of(&location.nearest)).unwrap_or_default()),
+            None => Ok(assume_log_user(&location, &UserAndGroup::from_inode(&location.nearest)).unwrap_or_default()),
         }
     }
 }
@@ -130,7 +130,7 @@ fn assume_log_user(location: &Location, ids: &UserAndGroup) -> Result<OwnerRight
         Target::File(file) => check_usable(&file.path, &file.about, &owner)?,
         Target::Directory | Target::Missing => check_usable(&location.nearest.path, &location.nearest.about, &owner)?,
     }
-    Ok(OwnerRights::of_user(&owner, Vec::new())?)
+    Ok(OwnerRights::for_user(&owner, Vec::new())?)
 }
 
 fn warning_about(data_dir: &Path, why: &dyn std::fmt::Display) -> String {

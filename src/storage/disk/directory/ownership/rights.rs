@@ -50,14 +50,14 @@ impl OwnerRights {
         if !is_root() {
             return Ok(OwnerRights::default());
         }
-        let location = Location::of(data_dir)?;
-        let log_location = wal_dir.map(Location::of).transpose()?;
+        let location = Location::find(data_dir)?;
+        let log_location = wal_dir.map(Location::find).transpose()?;
         let log_folder = log_location.as_ref().filter(|log| matches!(log.target, Target::Directory));
-        let mut entries = vec![Entries::of_node(&location)?];
+        let mut entries = vec![Entries::for_node(&location)?];
         let has_node = entries.iter().any(|entries| !entries.is_empty());
         let mut has_log_of_root = false;
         if let Some(Location { nearest: folder, .. }) = log_folder {
-            let log = Entries::of_etcd_log(folder)?;
+            let log = Entries::for_etcd_log(folder)?;
             has_log_of_root = !log.is_empty() && folder.belongs_to_root() && !folder.is_shared();
             entries.push(log);
         }
@@ -70,7 +70,7 @@ impl OwnerRights {
                 ids.further_groups = folders.filter_map(|folder| group_used_by(ids.user, folder)).collect();
                 become_owner(data_dir, &location, &ids, &entries)
             }
-            None => Ok(OwnerRights::of_root(warning_for_root(data_dir, &location, has_node))),
+            None => Ok(OwnerRights::for_root(warning_for_root(data_dir, &location, has_node))),
         }
     }
 
@@ -79,13 +79,13 @@ impl OwnerRights {
         if !is_root() {
             return Ok(OwnerRights::default());
         }
-        let location = Location::of(path)?;
+        let location = Location::find(path)?;
         let file_of_root = match &location.target {
             Target::Directory => return Ok(OwnerRights::default()),
             Target::File(file) => Some(file).filter(|file| file.belongs_to_root()),
             Target::Missing => None,
         };
-        let ids = UserAndGroup::of(&location.nearest);
+        let ids = UserAndGroup::from_inode(&location.nearest);
         let owner = credentials_for(&location, &ids);
         // A pipe or a device of root stays root's.
         let is_special = file_of_root.is_some_and(|file| !file.about.is_file());
@@ -95,7 +95,7 @@ impl OwnerRights {
         if let Some(file) = file_of_root {
             give(file, &owner)?;
         }
-        OwnerRights::of_user(&owner, Vec::new())
+        OwnerRights::for_user(&owner, Vec::new())
     }
 
     /// Sentences for the operator.
@@ -103,11 +103,11 @@ impl OwnerRights {
         &self.notes
     }
 
-    pub(super) fn of_user(owner: &ThreadCredentials, notes: Vec<String>) -> io::Result<OwnerRights> {
+    pub(super) fn for_user(owner: &ThreadCredentials, notes: Vec<String>) -> io::Result<OwnerRights> {
         Ok(OwnerRights { _switch: Some(owner.switch_to()?), notes })
     }
 
-    pub(super) fn of_root(warning: Option<String>) -> OwnerRights {
+    pub(super) fn for_root(warning: Option<String>) -> OwnerRights {
         OwnerRights { _switch: None, notes: Vec::from_iter(warning) }
     }
 }
@@ -129,7 +129,7 @@ pub(super) struct UserAndGroup {
 impl UserAndGroup {
     /// `chown USER` leaves root's group on a directory. The user does not have the rights of that group, and must not get them
     /// through a link. In containers, users without an account do run with this group.
-    pub fn of(inode: &Inode) -> UserAndGroup {
+    pub fn from_inode(inode: &Inode) -> UserAndGroup {
         let user = inode.about.uid();
         let group = match inode.about.gid() {
             0 => primary_group(user).unwrap_or(0),
@@ -169,11 +169,11 @@ pub(super) fn choose_owner(location: &Location, has_node: bool) -> Result<Option
         let names_user =
             |file: &Inode| !file.belongs_to_root() && (directory.belongs_to_root() || !has_other_names(file));
         if let Some(file) = files.find(names_user) {
-            return Ok(Some(UserAndGroup::of(&file)));
+            return Ok(Some(UserAndGroup::from_inode(&file)));
         }
     }
     if !directory.belongs_to_root() {
-        return Ok(Some(UserAndGroup::of(directory)));
+        return Ok(Some(UserAndGroup::from_inode(directory)));
     }
     let Some(parent) = location.passed.last().filter(|parent| !parent.belongs_to_root()) else { return Ok(None) };
     if !exists || has_node || directory.is_shared() {
@@ -181,7 +181,7 @@ pub(super) fn choose_owner(location: &Location, has_node: bool) -> Result<Option
     }
     // The parent's user can give this name to any directory of root beside it, and so could make root stay root.
     match directory.names()?.first() {
-        None => Ok(Some(UserAndGroup::of(parent))),
+        None => Ok(Some(UserAndGroup::from_inode(parent))),
         Some(other) => Err(OpenError::Configuration(format!(
             "{} is not a raftkv data directory, and not empty (it holds {other:?}); give a new or an empty one",
             directory.path.display()
@@ -238,7 +238,7 @@ pub(super) fn become_owner(
         trial = check_may_give();
     }
     if let Err(error) = trial {
-        return Ok(OwnerRights::of_root(Some(format!(
+        return Ok(OwnerRights::for_root(Some(format!(
             "root can't work as {user} in {shown} ({error}), so new files there are root's"
         ))));
     }
@@ -257,7 +257,7 @@ pub(super) fn become_owner(
     if owner.capabilities.contains(CapabilitySet::DAC_READ_SEARCH) {
         note += "; but a directory above is closed to this user, so open that directory, or move or mount the data";
     }
-    Ok(OwnerRights::of_user(&owner, vec![note])?)
+    Ok(OwnerRights::for_user(&owner, vec![note])?)
 }
 
 /// A warning if the directory seems to be meant for another user.

@@ -53,7 +53,7 @@ pub(in crate::snapshot) struct HistoryLoading {
 
 impl HistoryLoading {
     /// `files` are ascending.
-    pub fn of_files(disk: &Arc<dyn Disk>, files: &[HistoryFile]) -> HistoryLoading {
+    pub fn from_files(disk: &Arc<dyn Disk>, files: &[HistoryFile]) -> HistoryLoading {
         let files = files.iter().rev().copied().map(HistoryReader::new).collect();
         HistoryLoading { disk: Some(Arc::clone(disk)), files, ..HistoryLoading::default() }
     }

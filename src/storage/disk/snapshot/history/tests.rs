@@ -96,9 +96,9 @@ impl Node {
     /// `meanwhile` runs before the first step.
     fn snapshot_with(&mut self, meanwhile: impl FnOnce(&mut HistoryFiles)) -> io::Result<()> {
         let frozen = self.store.freeze();
-        let members = (LogIndex(1), Members::of(ClusterId(1), vec![]).into());
+        let members = (LogIndex(1), Members::new(ClusterId(1), vec![]).into());
         let snapshots = &mut self.log.snapshots;
-        let mut job = snapshots.begin(SnapshotAbout::of(&frozen, self.last, LEAN_STORAGE_LEVEL, 0, members), frozen);
+        let mut job = snapshots.begin(SnapshotAbout::new(&frozen, self.last, LEAN_STORAGE_LEVEL, 0, members), frozen);
         meanwhile(&mut snapshots.history.lock());
         loop {
             let step = job.step()?;
@@ -487,8 +487,8 @@ fn a_snapshot_leaves_out_the_versions_whose_trim_is_durable_and_waits_only_a_sho
     for (trimmed, is_durable, oldest) in [(15, true, 15), (22, true, 20), (15, false, 0)] {
         let mut node = Node::with_files(1);
         let frozen = node.put(10, 16).store.freeze();
-        let members = (LogIndex(1), Members::of(ClusterId(1), vec![]).into());
-        let about = SnapshotAbout::of(&frozen, node.last, LEAN_STORAGE_LEVEL, 0, members);
+        let members = (LogIndex(1), Members::new(ClusterId(1), vec![]).into());
+        let about = SnapshotAbout::new(&frozen, node.last, LEAN_STORAGE_LEVEL, 0, members);
         let mut job = node.log.snapshots.begin(about, frozen);
         job.allow_waiting(u64::MAX);
         assert!((0..100).any(|_| job.step().unwrap() == SnapshotStep::Waits));
@@ -511,8 +511,8 @@ fn a_snapshot_waits_for_fast_trims_but_not_for_slow_trims_or_beyond_its_bound_on
     {
         let mut node = Node::start(MemoryDisk::new());
         let frozen = node.put(500, 16).store.freeze();
-        let members = (LogIndex(1), Members::of(ClusterId(1), vec![]).into());
-        let about = SnapshotAbout::of(&frozen, node.last, LEAN_STORAGE_LEVEL, 0, members);
+        let members = (LogIndex(1), Members::new(ClusterId(1), vec![]).into());
+        let about = SnapshotAbout::new(&frozen, node.last, LEAN_STORAGE_LEVEL, 0, members);
         let mut job = node.log.snapshots.begin(about, frozen);
         job.allow_waiting(log_bytes);
         assert!((0..1000).any(|step| {

@@ -186,7 +186,7 @@ impl HistoryWriter {
     fn append(&mut self, open: &mut OpenFile, kind: ChunkKind) -> io::Result<&mut HistoryFile> {
         let file = self.added.last_mut().expect("an open file is listed");
         seal_chunk(&mut self.chunk, kind, open.chunks);
-        open.file.write_blocks(file.bytes, self.copy.of(&self.chunk))?;
+        open.file.write_blocks(file.bytes, self.copy.copy_from(&self.chunk))?;
         open.chunks += 1;
         file.bytes += self.chunk.len() as u64;
         self.bytes_done += self.chunk.len() as u64;

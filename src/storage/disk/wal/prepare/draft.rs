@@ -40,11 +40,11 @@ enum DraftStage {
 
 impl SegmentDraft {
     /// A new file. The wal and the background thread use different endings.
-    pub fn of_zeros(ending: &str, sequence: u64, bytes: u64) -> SegmentDraft {
+    pub fn zeroed(ending: &str, sequence: u64, bytes: u64) -> SegmentDraft {
         SegmentDraft { name: format!("{WAL_DIR}/{sequence:016x}{ending}"), sequence, bytes, stage: DraftStage::Absent }
     }
 
-    pub fn of_spare(spare: Spare, sequence: u64, bytes: u64) -> SegmentDraft {
+    pub fn from_spare(spare: Spare, sequence: u64, bytes: u64) -> SegmentDraft {
         SegmentDraft { name: spare.name.clone(), sequence, bytes, stage: DraftStage::Spare(spare) }
     }
 

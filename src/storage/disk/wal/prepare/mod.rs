@@ -262,10 +262,10 @@ impl SegmentJob {
             return Ok(Some(PreparedSegment { segment: None }));
         }
         let draft = match self.spares.take() {
-            Some(spare) => SegmentDraft::of_spare(spare, self.sequence, self.bytes),
+            Some(spare) => SegmentDraft::from_spare(spare, self.sequence, self.bytes),
             None => {
                 check_space(disk, self.bytes)?;
-                SegmentDraft::of_zeros(".background.new", self.sequence, self.bytes)
+                SegmentDraft::zeroed(".background.new", self.sequence, self.bytes)
             }
         };
         self.draft.insert(draft).step(disk, pace)?;
@@ -295,12 +295,12 @@ pub(crate) fn check_space(disk: &dyn Disk, bytes: u64) -> io::Result<()> {
 
 /// Prepares a segment while the caller waits.
 pub(super) fn prepare_at_once(disk: &dyn Disk, sequence: u64, bytes: u64) -> io::Result<Segment> {
-    complete(disk, SegmentDraft::of_zeros(".new", sequence, bytes))?.publish(disk)
+    complete(disk, SegmentDraft::zeroed(".new", sequence, bytes))?.publish(disk)
 }
 
 /// Reuses a spare while the caller waits. `None`: the spare has failed its check.
 pub(super) fn reuse_at_once(disk: &dyn Disk, spare: Spare, sequence: u64, bytes: u64) -> io::Result<Option<Segment>> {
-    let checked = complete(disk, SegmentDraft::of_spare(spare, sequence, bytes)).ok();
+    let checked = complete(disk, SegmentDraft::from_spare(spare, sequence, bytes)).ok();
     checked.map(|draft| draft.publish(disk)).transpose()
 }
 

@@ -57,8 +57,8 @@ mod tests {
             store.apply(&Operation::Put { key: key.to_string().into(), value: vec![1; 1024].into() }.into());
         }
         let state = store.freeze();
-        let members = (LogIndex(1), Members::of(ClusterId(1), vec![]).into());
-        let about = SnapshotAbout::of(&state, EntryId::default(), PEER_PROTOCOL_LEVEL, 0, members);
+        let members = (LogIndex(1), Members::new(ClusterId(1), vec![]).into());
+        let about = SnapshotAbout::new(&state, EntryId::default(), PEER_PROTOCOL_LEVEL, 0, members);
         let mut chunks = ChunkMaker::new(state);
         // A load skips the two copies of the head.
         let mut file = vec![0; 2 * BLOCK_BYTES as usize];

@@ -45,7 +45,7 @@ impl<'a> Progress<'a> {
     }
 
     /// For a caller that wants to see the batches themselves.
-    pub fn of_batches(report: &'a mut dyn FnMut(ReadSoFar), batches: &'a mut dyn FnMut(&WalkedBatch)) -> Progress<'a> {
+    pub fn for_batches(report: &'a mut dyn FnMut(ReadSoFar), batches: &'a mut dyn FnMut(&WalkedBatch)) -> Progress<'a> {
         Progress { batches: Some(batches), ..Progress::new(report, 0) }
     }
 

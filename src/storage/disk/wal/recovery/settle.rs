@@ -183,14 +183,14 @@ impl ScannedLog {
 
     /// Returns the mark that is valid from now on, after making it durable. `None`: the node is not suspect.
     fn mark(&self, disk: &dyn Disk, incarnation: u32) -> io::Result<Option<Mark>> {
-        let headers = self.walk.headers.iter().map(MarkedRange::of_header);
+        let headers = self.walk.headers.iter().map(MarkedRange::for_header);
         let stray_bytes = self
             .walk
             .stray_bytes
             .iter()
-            .map(|(segment, corruption)| MarkedRange::of_rest(segment, corruption.location.offset));
-        let batches = self.replay.map.damaged().values().map(|batch| MarkedRange::of_batch(&batch.location));
-        let end = self.uncertain.iter().map(|_| MarkedRange::of_rest(&self.active, self.walk.at().offset));
+            .map(|(segment, corruption)| MarkedRange::for_rest(segment, corruption.location.offset));
+        let batches = self.replay.map.damaged().values().map(|batch| MarkedRange::for_batch(&batch.location));
+        let end = self.uncertain.iter().map(|_| MarkedRange::for_rest(&self.active, self.walk.at().offset));
         let ranges: Vec<MarkedRange> = headers.chain(stray_bytes).chain(batches).chain(end).collect();
         if ranges.is_empty() && self.mark.is_none() {
             return Ok(None);

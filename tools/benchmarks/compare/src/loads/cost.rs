@@ -190,7 +190,8 @@ fn by_thread(rounds: &[Value], server: usize) -> String {
     let of = |round: &Value| round["cost"]["threads"][server].as_object().cloned().unwrap_or_default();
     let names: Vec<String> = rounds.first().map(of).unwrap_or_default().keys().cloned().collect();
     let costs = names.iter().filter_map(|name| {
-        let median = Spread::of(rounds.iter().filter_map(|round| of(round).get(name)?.as_f64()).collect())?.median;
+        let median =
+            Spread::from_values(rounds.iter().filter_map(|round| of(round).get(name)?.as_f64()).collect())?.median;
         (median >= 1.0).then(|| format!("{name} {median:.1}"))
     });
     let costs: Vec<String> = costs.collect();

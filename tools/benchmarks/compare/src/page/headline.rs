@@ -45,7 +45,7 @@ pub fn update(readme: &str, page: &str) -> io::Result<String> {
     let etcd = region(page, "origin")?.split([':', ',']).map(str::trim).find(|part| part.starts_with("etcd "));
     let etcd = etcd.ok_or_else(|| io::Error::other("the page's origin names no etcd"))?;
     let table = table(&format!("p50 / p99, in ms | raftkv | {etcd} | ratio of the p99"), &rows);
-    let Spread { low, high, .. } = Spread::of(ratios).expect("the table has rows");
+    let Spread { low, high, .. } = Spread::from_values(ratios).expect("the table has rows");
     let claim = format!("Under [the loads below](#figures), its p99 is {low:.2} to {high:.2} times etcd's.");
     replace(readme, &claim, &table)
 }

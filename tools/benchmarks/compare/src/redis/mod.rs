@@ -137,5 +137,7 @@ fn p50_us(seconds: u64, mut operation: impl FnMut(usize) -> io::Result<()>) -> i
         operation(latencies_us.len())?;
         latencies_us.push(begun.elapsed().as_secs_f64() * 1e6);
     }
-    Spread::of(latencies_us).map(|spread| spread.median).ok_or_else(|| io::Error::other("nothing was measured"))
+    Spread::from_values(latencies_us)
+        .map(|spread| spread.median)
+        .ok_or_else(|| io::Error::other("nothing was measured"))
 }

@@ -46,7 +46,7 @@ impl Span {
     }
 
     /// Returns `None` if the run is too short to judge.
-    pub fn of_run(run: Duration, warm_up: Duration) -> Option<Span> {
+    pub fn for_run(run: Duration, warm_up: Duration) -> Option<Span> {
         (run >= Span::run_min(warm_up)).then(|| Span { warm_up, period: (run - warm_up) / PERIODS as u32 })
     }
 
@@ -92,7 +92,7 @@ mod tests {
     const TOLERANCE: Tolerance = Tolerance { absolute: 2.0, share: 0.02 };
 
     fn span() -> Span {
-        Span::of_run(90 * MINUTE, 20 * MINUTE).unwrap()
+        Span::for_run(90 * MINUTE, 20 * MINUTE).unwrap()
     }
 
     /// `value` gets the time in minutes.
@@ -159,8 +159,8 @@ mod tests {
 
     #[test]
     fn a_short_run_and_missing_samples_get_no_verdict() {
-        assert!(Span::of_run(59 * MINUTE, 20 * MINUTE).is_none());
-        assert!(Span::of_run(60 * MINUTE, 20 * MINUTE).is_some());
+        assert!(Span::for_run(59 * MINUTE, 20 * MINUTE).is_none());
+        assert!(Span::for_run(60 * MINUTE, 20 * MINUTE).is_some());
         assert!(span().levels(&samples(60, |_| 1.0)).is_none());
     }
 }

@@ -190,7 +190,7 @@ impl Soak<'_> {
     /// Returns a table, and a sentence about the result.
     fn judge_resources(&self, samples: &Samples) -> (String, Result<String, String>) {
         let warm_up = self.arguments.warm_up_duration();
-        if let Some(span) = Span::of_run(self.arguments.duration(), warm_up) {
+        if let Some(span) = Span::for_run(self.arguments.duration(), warm_up) {
             return samples.judge(span);
         }
         let minutes_min = Span::run_min(warm_up).as_secs() / 60;

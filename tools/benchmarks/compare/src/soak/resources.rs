@@ -150,7 +150,7 @@ mod tests {
             samples.add("lock", Resource::Descriptors, at, Some(second as f64));
             samples.add("watch", Resource::Threads, at, None);
         }
-        let span = Span::of_run(Duration::from_secs(180), Duration::from_secs(60)).unwrap();
+        let span = Span::for_run(Duration::from_secs(180), Duration::from_secs(60)).unwrap();
         let (table, result) = samples.judge(span);
         assert_eq!(result.unwrap_err(), "lock keeps growing in descriptors, watch has too few samples of threads");
         assert!(table.contains("| lock | threads | 4, 4, 4 | 4, 4, 4 | steady |"), "{table}");

@@ -30,7 +30,7 @@ pub fn measure(node: &mut MeasuredNode, pods: &RecordedPods, arguments: &Argumen
     rows.add_amplification(node.process_figure(machine::written_bytes)?, node.received_bytes);
 
     let times_ms = (0..RESTARTS).map(|_| restart_ms(&mut node.running));
-    let times_ms = Spread::of(times_ms.collect::<io::Result<_>>()?).expect("the node has restarted");
+    let times_ms = Spread::from_values(times_ms.collect::<io::Result<_>>()?).expect("the node has restarted");
     rows.add("restart, to the first answer", format!("{} ms", times_ms.text()));
     let checked = check(node, pods, arguments, &revisions)?;
     rows.add_size("resident memory after a restart, peak", node.process_figure(machine::resident_peak_bytes)?);

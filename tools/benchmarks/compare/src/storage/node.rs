@@ -79,7 +79,7 @@ impl MeasuredNode {
             while stopped.recv_timeout(SAMPLE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 samples.push(machine::disk_bytes(&data));
             }
-            Spread::of(samples).expect("there is a first sample")
+            Spread::from_values(samples).expect("there is a first sample")
         });
         let result = work(self);
         drop(stop);

@@ -85,9 +85,9 @@ impl TestLog {
     /// Takes a snapshot, and drops the log before the previous one.
     fn snapshot(&mut self) -> Fallible {
         let voter = Member { id: NodeId::new(1).unwrap(), instance: Some(InstanceId(1)), address: "h:1".into() };
-        let members = (LogIndex(1), Members::of(ClusterId(1), vec![voter]).into());
+        let members = (LogIndex(1), Members::new(ClusterId(1), vec![voter]).into());
         let state = Store::new().freeze();
-        let about = SnapshotAbout::of(&state, entry(self.last(), 1).id(), SNAPSHOTS_LEVEL, 0, members);
+        let about = SnapshotAbout::new(&state, entry(self.last(), 1).id(), SNAPSHOTS_LEVEL, 0, members);
         let snapshots = &mut self.opened.snapshots;
         let mut job = snapshots.begin(about, state);
         let snapshot = loop {
