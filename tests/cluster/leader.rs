@@ -196,14 +196,14 @@ fn requests_wait_for_the_next_leader_when_the_old_one_dies() {
     let mut cluster = Processes::start(3);
     let leader = cluster.leader();
     let address = cluster.address(leader % 3 + 1);
-    let (go_on, goes_on) = mpsc::channel::<()>();
+    let (resume, resumed) = mpsc::channel::<()>();
     let (told, tells) = mpsc::channel();
     let writer = thread::spawn(move || {
         let mut writer = Writer::connect(&address).expect("the node runs");
         let mut unknown = 0;
         let (mut has_ended, mut after_end) = (false, 0);
         while after_end < 3 {
-            has_ended |= goes_on.try_recv().is_ok();
+            has_ended |= resumed.try_recv().is_ok();
             match writer.write().expect("the node keeps its connection").result {
                 Ok(_) => after_end += usize::from(has_ended),
                 Err(error) if error.code == ErrorCode::OutcomeUnknown && unknown == 0 => unknown += 1,
@@ -214,7 +214,7 @@ fn requests_wait_for_the_next_leader_when_the_old_one_dies() {
     });
     tells.recv_timeout(WAIT_MAX).expect("the first write is answered");
     cluster.kill(leader);
-    go_on.send(()).expect("the writer goes on");
+    resume.send(()).expect("the writer goes on");
     writer.join().expect("no write is refused");
 }
 

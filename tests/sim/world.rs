@@ -307,7 +307,7 @@ impl World {
                 ProcessEvent::Wake(actor) => self.on_wake(at, actor)?,
                 ProcessEvent::Started => self.on_started(at)?,
                 ProcessEvent::Restart => self.on_restart(at),
-                ProcessEvent::Resume => self.go_on(at),
+                ProcessEvent::Resume => self.resume(at),
                 ProcessEvent::Shot(_) if !self.faults_are_on || self.has_write_gap() => {}
                 ProcessEvent::Shot(while_it) => self.on_shot(at, while_it),
             },

@@ -167,7 +167,7 @@ guards! {
     /// After a member has moved, a process that does not know of the move gets no link at its old address.
     MovedCopyRefused,
     /// A node also tries the address at which another node reaches a peer.
-    AddressesPassedOn,
+    AddressesRelayed,
     /// A link stays when the log notes the address that the link leads to.
     FollowedMoveKeepsLink,
     /// A node that has formed a cluster alone stops serving when a member of another cluster lists it.

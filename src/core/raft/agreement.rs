@@ -223,7 +223,7 @@ impl Raft {
         self.agreement.differing = answers.iter().filter_map(differs).collect();
         self.agreement.agreed = Some(agreed);
         self.compare(agreed);
-        if let Some(index) = self.agreement.diverged.filter(|_| !self.lends_log()) {
+        if let Some(index) = self.agreement.diverged.filter(|_| !self.leads_without_state()) {
             let why = format!("its state differs from the majority's after entry {index}");
             self.become_follower(now, self.hard_state.term, None, why, out);
         }

@@ -161,7 +161,7 @@ impl Raft {
         let members = self.membership.current();
         if members.is_joint() {
             // The entry is small, so it need not wait for the clients' entries.
-            if self.usable_space(now) < Space::Exhausted && !self.lends_log() {
+            if self.usable_space(now) < Space::Exhausted && !self.leads_without_state() {
                 let last = members.without_outgoing();
                 self.append_own(now, EntryKind::Members, last.encode(), out);
             }

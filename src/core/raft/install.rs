@@ -21,7 +21,7 @@
 //! election.
 //!
 //! There is one exception. A node without a state, or with a wrong one, may have the longest log, so that the others can't
-//! win an election against it. If nobody has sent a state for long, the node does stand for election. It then *lends its log*:
+//! win an election against it. If nobody has sent a state for long, the node does stand for election. It then *leads without state*:
 //! it leads only until the others have the whole log. Meanwhile it serves no client, and counts as a candidate outside this
 //! layer. Then another node can win, and send its state.
 //!
@@ -48,8 +48,8 @@ const UNANSWERED_BEFORE_PAUSE: u32 = 2;
 /// would otherwise spread, and could become the majority's. If too few nodes have a state, nothing can be confirmed.
 const HELD_BACK_MAX: u32 = 3;
 
-/// A node lends its log no longer than this.
-const LENDS_FOR_MAX: Duration = Duration::from_secs(10);
+/// A node without an intact state leads no longer than this.
+const LEAD_WITHOUT_STATE_MAX: Duration = Duration::from_secs(10);
 /// The pause between two times grows up to 2 to this power times the first one, which is about 10 minutes.
 const LENT_MAX: u32 = 6;
 
@@ -136,20 +136,20 @@ impl Raft {
         !self.has_right_state() && self.install.needed.as_ref().is_some_and(is_unanswered)
     }
 
-    /// Whether this node may lend its log now. If no node has an intact state, that does not help, so the pause doubles each time.
-    pub(super) fn may_lend_log(&self) -> bool {
+    /// Whether this node may lead now, only to replicate its log. If no node has an intact state, that does not help, so the pause doubles each time.
+    pub(super) fn may_lead_without_state(&self) -> bool {
         let least = UNANSWERED_MAX << self.install.lent.min(LENT_MAX);
         self.is_snapshot_overdue() && self.install.needed.as_ref().is_some_and(|needed| needed.unanswered >= least)
     }
 
-    /// Whether all others that answer have the whole log that this leader lends them. One of them may be the only node with a
+    /// Whether all others that answer have the whole log of this leader. One of them may be the only node with a
     /// state. If it is slow, a majority is enough after a while.
-    pub(super) fn has_lent_log(&self, now: Moment) -> bool {
+    pub(super) fn has_replicated_log(&self, now: Moment) -> bool {
         let RoleState::Leader(leading) = &self.state else { return false };
         let lacks = |progress: &Progress| self.hears(now, progress) && progress.matched < leading.first_index;
         let leads_for = now.since(leading.since);
         let is_waiting = leads_for < PART_TIMEOUT && leading.peers.values().any(lacks);
-        self.commit >= leading.first_index && !is_waiting || leads_for >= LENDS_FOR_MAX
+        self.commit >= leading.first_index && !is_waiting || leads_for >= LEAD_WITHOUT_STATE_MAX
     }
 
     /// The others have the log of this leader, or don't take it. It waits for the right state again.
@@ -161,7 +161,7 @@ impl Raft {
 
     /// This node acknowledges no later entries. `None`: it may acknowledge all that are durable.
     pub(super) fn acknowledged_until(&self) -> Option<LogIndex> {
-        let has_help = !self.is_snapshot_overdue() && !self.lends_log();
+        let has_help = !self.is_snapshot_overdue() && !self.leads_without_state();
         let lacks_beginning = self.lacks_state() && self.install.needed.is_some() && has_help;
         let beginning = lacks_beginning.then_some(self.log.start().index);
         let lost = self.install.replaces_loss.filter(|_| !mutant(Guard::InstallDurable)).map(|(_, intact)| intact);
@@ -285,7 +285,7 @@ impl Raft {
             return;
         }
         if !self.still_needs_snapshot() {
-            // A leader that lends its log asks again after its term.
+            // A leader without state asks again after its term.
             if self.has_right_state() {
                 self.install.needed = None;
                 out.useless_transfers.push(self.install.transfer);

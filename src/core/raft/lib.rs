@@ -438,14 +438,14 @@ impl Raft {
             RoleState::Follower => Role::Follower,
             RoleState::PreCandidate { .. } => Role::PreCandidate,
             RoleState::Candidate(_) => Role::Candidate,
-            RoleState::Leader(_) if self.lends_log() => Role::Candidate,
+            RoleState::Leader(_) if self.leads_without_state() => Role::Candidate,
             RoleState::Leader(_) => Role::Leader,
         }
     }
 
     /// The leader that may serve clients, as far as this node knows.
     fn serving_leader(&self) -> Option<NodeId> {
-        self.leader.filter(|_| !self.lends_log() && !self.is_handing_over())
+        self.leader.filter(|_| !self.leads_without_state() && !self.is_handing_over())
     }
 
     /// The leader, if it is another node.

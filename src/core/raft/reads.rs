@@ -76,7 +76,7 @@ impl Pending {
 impl Raft {
     pub(super) fn on_read(&mut self, id: ReadId, out: &mut Outputs) {
         match self.state {
-            RoleState::Leader(_) if !self.lends_log() => self.open_round([Reader::Own(id)], out),
+            RoleState::Leader(_) if !self.leads_without_state() => self.open_round([Reader::Own(id)], out),
             _ => out.reads_failed.push(id),
         }
     }
@@ -91,7 +91,7 @@ impl Raft {
         let counts = |member: &Member| (member.id == self.config.id || is_asker(member)).then_some(());
         (term == self.hard_state.term || mutant(Guard::AskerOfThisTerm))
             && has_committed
-            && !leading.lends_log
+            && !leading.leads_without_state
             && quorum::reached(self.membership.current(), counts).is_some()
     }
 

@@ -27,9 +27,9 @@ pub(super) struct LeaderState {
     /// The first entry of this term. Once it is committed, all earlier entries are known to be committed, too.
     pub first_index: LogIndex,
     /// The leader has no intact state. It leads only until the others have its log (see `install`).
-    pub lends_log: bool,
+    pub leads_without_state: bool,
     /// The suspect voters, if no majority of intact voters elected this leader.
-    pub elected_past: Vec<NodeId>,
+    pub suspect_electors: Vec<NodeId>,
     pub peers: BTreeMap<NodeId, Progress>,
     pub heartbeat_due: Moment,
     /// The latest round. Appends and heartbeats carry it, and their answers echo it. The leader begins a new round whenever it
@@ -132,13 +132,13 @@ impl Raft {
 
     /// The suspect voters, if all voters had to elect this leader because no majority was intact. Acknowledged entries
     /// that only these nodes held may be lost.
-    pub fn elected_past(&self) -> &[NodeId] {
-        if let RoleState::Leader(leading) = &self.state { &leading.elected_past } else { &[] }
+    pub fn suspect_electors(&self) -> &[NodeId] {
+        if let RoleState::Leader(leading) = &self.state { &leading.suspect_electors } else { &[] }
     }
 
     /// Whether this node leads without an intact state, and must serve no client.
-    pub(super) fn lends_log(&self) -> bool {
-        matches!(&self.state, RoleState::Leader(leading) if leading.lends_log)
+    pub(super) fn leads_without_state(&self) -> bool {
+        matches!(&self.state, RoleState::Leader(leading) if leading.leads_without_state)
     }
 
     /// Whether the peer has answered this leader lately.
@@ -163,8 +163,12 @@ impl Raft {
             since: now,
             answers_due: now + 2 * ballot.round_trip(now),
             first_index,
-            lends_log: !self.has_right_state(),
-            elected_past: if let ElectionQuorum::AllVoters { suspect } = won { suspect.clone() } else { Vec::new() },
+            leads_without_state: !self.has_right_state(),
+            suspect_electors: if let ElectionQuorum::AllVoters { suspect } = won {
+                suspect.clone()
+            } else {
+                Vec::new()
+            },
             peers: BTreeMap::new(),
             heartbeat_due: now + self.config.heartbeat,
             round: 0,
@@ -182,7 +186,7 @@ impl Raft {
         self.leader = Some(self.config.id);
         self.last_leader = Some((term, self.config.id));
         self.agreement.on_leading();
-        let why = match self.lends_log() {
+        let why = match self.leads_without_state() {
             true => "it waits for the data in vain, and lends the others its log".to_string(),
             false => format!("it was elected in term {term}{won}"),
         };
@@ -193,7 +197,7 @@ impl Raft {
     /// Whether the leader would accept a proposal now. The caller can ask before it encodes one.
     pub fn may_propose(&self, now: Moment) -> Result<(), ProposeRefused> {
         match &self.state {
-            RoleState::Leader(leading) if leading.lends_log => Err(ProposeRefused::NotLeader),
+            RoleState::Leader(leading) if leading.leads_without_state => Err(ProposeRefused::NotLeader),
             RoleState::Leader(_) if self.is_leaving() || self.is_handing_over() => Err(ProposeRefused::NotLeader),
             RoleState::Leader(leading) if leading.unsettled_bytes >= self.config.uncommitted_bytes_max => {
                 Err(ProposeRefused::Busy)
@@ -260,7 +264,7 @@ impl Raft {
         if !matches!(self.state, RoleState::Leader(_)) {
             return;
         }
-        if self.lends_log() && self.has_lent_log(now) {
+        if self.leads_without_state() && self.has_replicated_log(now) {
             return self.let_others_lead(now, out);
         }
         if !self.is_handing_over() {
@@ -286,13 +290,13 @@ impl Raft {
             self.send_appends(now, peer, out);
             if heartbeat_is_due {
                 self.maybe_verify_idle(now, peer, out);
-                self.maybe_name_start(peer, out);
+                self.maybe_announce_log_start(peer, out);
             }
         }
     }
 
     /// Tells a peer that needs a dropped entry to ask for a snapshot.
-    fn maybe_name_start(&self, peer: NodeId, out: &mut Outputs) {
+    fn maybe_announce_log_start(&self, peer: NodeId, out: &mut Outputs) {
         let RoleState::Leader(leading) = &self.state else { return };
         if leading.peers.get(&peer).is_some_and(|progress| progress.mode == Mode::Snapshot)
             && self.membership.gets_log(peer, self.commit)

@@ -2,7 +2,7 @@
 //!
 //! The struct of a thread ([`super::consensus::Consensus`], [`super::wal::WalWork`], [`super::background::Background`])
 //! knows no channel, thread or clock. Its caller passes in the events and the time, and the struct sends its results
-//! through `EventSink`. In a node, the exits are channels. In the simulator, they are queues with random delays, so that it
+//! through `EventSink`. In a node, the outbox consists of channels. In the simulator, it consists of queues with random delays, so that it
 //! runs the same code in many orders of events.
 
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use super::passwords::PasswordWorker;
 use super::scripts::ScriptWorker;
 use super::wal::WalEvent;
 
-/// Each thread has its own exits. Events for the same receiver arrive in order, and no call blocks.
+/// Each thread has its own outbox. Events for the same receiver arrive in order, and no call blocks.
 pub trait EventSink {
     fn to_consensus(&mut self, event: ConsensusEvent);
     fn to_wal(&mut self, event: WalEvent);
@@ -38,7 +38,7 @@ pub trait EventSink {
     fn role_changed(&mut self) {}
 }
 
-/// The exits of a thread in a running node. If a receiver has ended, the node is ending too. So failed sends can be
+/// The outbox of a thread in a running node. If a receiver has ended, the node is ending too. So failed sends can be
 /// ignored.
 pub struct Channels {
     pub to_consensus: InboxSender<ConsensusEvent>,

@@ -110,10 +110,10 @@ impl WalWork {
     }
 
     /// Call this before the thread sleeps. It reports the free space, and asks for a new segment if none is ready.
-    pub fn before_sleep(&mut self, exits: &mut impl EventSink) {
-        self.report_space(exits);
+    pub fn before_sleep(&mut self, outbox: &mut impl EventSink) {
+        self.report_space(outbox);
         if let Some(job) = self.wal.wants_segment() {
-            exits.to_background(BackgroundEvent::PrepareSegment(job));
+            outbox.to_background(BackgroundEvent::PrepareSegment(job));
         }
     }
 
@@ -153,11 +153,11 @@ impl WalWork {
         self.is_stopping
     }
 
-    fn report_space(&mut self, exits: &mut impl EventSink) {
+    fn report_space(&mut self, outbox: &mut impl EventSink) {
         let space = self.wal.space();
         if space != self.space {
             self.space = space;
-            exits.to_consensus(ConsensusEvent::FromDisk(DiskEvent::Space(space)));
+            outbox.to_consensus(ConsensusEvent::FromDisk(DiskEvent::Space(space)));
         }
     }
 
@@ -169,13 +169,13 @@ impl WalWork {
 
     /// Step 5: makes the queued persists durable, as far as the disk has space for them. Then it sends their messages
     /// and informs consensus. If the full disk has refused an earlier write, that write must succeed first.
-    pub fn persist(&mut self, exits: &mut impl EventSink) -> Result<(), WalError> {
+    pub fn persist(&mut self, outbox: &mut impl EventSink) -> Result<(), WalError> {
         if let WriteState::RetryDue { persists } = self.write_state {
             self.write_state = WriteState::Ready;
             let written = self.wal.resume();
-            if self.check_write(written, persists, exits)? {
-                exits.to_background(BackgroundEvent::WriteResumed);
-                self.acknowledge(persists, exits);
+            if self.check_write(written, persists, outbox)? {
+                outbox.to_background(BackgroundEvent::WriteResumed);
+                self.acknowledge(persists, outbox);
             }
         }
         if self.is_interrupted() {
@@ -183,7 +183,7 @@ impl WalWork {
         }
         if std::mem::take(&mut self.slots_are_damaged) {
             let written = self.wal.rewrite_slots();
-            if !self.check_write(written, 0, exits)? {
+            if !self.check_write(written, 0, outbox)? {
                 return Ok(());
             }
         }
@@ -194,8 +194,8 @@ impl WalWork {
                 break;
             }
             let written = self.wal.persist(&self.persists[..fitting]);
-            if self.check_write(written, fitting, exits)? {
-                self.acknowledge(fitting, exits);
+            if self.check_write(written, fitting, outbox)? {
+                self.acknowledge(fitting, outbox);
             }
         }
         Ok(())
@@ -207,7 +207,7 @@ impl WalWork {
         &mut self,
         written: Result<(), WalError>,
         persists: usize,
-        exits: &mut impl EventSink,
+        outbox: &mut impl EventSink,
     ) -> Result<bool, WalError> {
         let error = match written {
             Ok(()) => return Ok(true),
@@ -215,13 +215,13 @@ impl WalWork {
             Err(fatal) => return Err(fatal),
         };
         self.write_state = WriteState::Refused { persists };
-        self.report_space(exits);
-        exits.to_background(BackgroundEvent::WriteInterrupted { error });
+        self.report_space(outbox);
+        outbox.to_background(BackgroundEvent::WriteInterrupted { error });
         Ok(false)
     }
 
     /// Sends the messages of the first `count` persists, which are durable, and informs consensus.
-    fn acknowledge(&mut self, count: usize, exits: &mut impl EventSink) {
+    fn acknowledge(&mut self, count: usize, outbox: &mut impl EventSink) {
         let durable = &self.persists[..count];
         let Some(last) = durable.last() else { return };
         let seq: PersistSeq = last.seq;
@@ -233,17 +233,17 @@ impl WalWork {
             self.net.push(ToNet::Send { message });
         }
         if !self.net.is_empty() {
-            exits.to_net(&mut self.net);
+            outbox.to_net(&mut self.net);
         }
         if let Some(snapshot) = self.wal.take_installed() {
-            exits.to_background(BackgroundEvent::Installed(snapshot));
+            outbox.to_background(BackgroundEvent::Installed(snapshot));
         }
         // Consensus sends further persists when it learns that these are durable. So it must learn the free space
         // first.
-        self.report_space(exits);
-        exits.to_consensus(ConsensusEvent::Persisted { seq, at: (self.clock)() });
+        self.report_space(outbox);
+        outbox.to_consensus(ConsensusEvent::Persisted { seq, at: (self.clock)() });
         if self.wal.take_given_up() {
-            exits.to_background(BackgroundEvent::MendGivenUp);
+            outbox.to_background(BackgroundEvent::RetryRepair);
         }
     }
 }
@@ -252,7 +252,7 @@ impl WalWork {
 pub struct WalLoop {
     pub work: WalWork,
     pub inbox: Inbox<WalEvent>,
-    pub exits: Channels,
+    pub outbox: Channels,
     pub shutdown: ShutdownHandle,
 }
 
@@ -261,7 +261,7 @@ impl WalLoop {
         let mut time_slice = TimeSlice::default();
         while !self.work.is_stopping() {
             time_slice.update();
-            self.work.before_sleep(&mut self.exits);
+            self.work.before_sleep(&mut self.outbox);
             if self.inbox.wait(WokenBy::AllEvents, None).is_err() {
                 return;
             }
@@ -270,7 +270,7 @@ impl WalLoop {
                     return;
                 }
             }
-            if let Err(error) = self.work.persist(&mut self.exits) {
+            if let Err(error) = self.work.persist(&mut self.outbox) {
                 return self.shutdown.end(End::Io(format!("the log can't be written: {error}")));
             }
         }

@@ -6,7 +6,7 @@ use raftkv_json::failure_json;
 
 use crate::backup::file::Refusal;
 use crate::input::interrupt::Interrupt;
-use crate::output::{complain, emit_json};
+use crate::output::{emit_json, print_error};
 use crate::{Exit, output};
 
 /// Why a command ends early.
@@ -32,7 +32,7 @@ impl Failure {
         if json {
             emit_json(&failure_json(&self.code, &self.message, self.applied));
         } else {
-            complain(&format!("{}: {}", self.code, self.message));
+            print_error(&format!("{}: {}", self.code, self.message));
         }
         self.exit
     }
@@ -73,6 +73,6 @@ pub fn run_interruptible<T>(
         Err(exit) => return exit,
     };
     let exit = work(opened, &interrupt).unwrap_or_else(|failure| failure.report(json));
-    interrupt.pass_on();
+    interrupt.reraise();
     exit
 }

@@ -17,7 +17,7 @@
 //! |---|---|
 //! | `arguments` | parses the arguments; the options that all client commands share |
 //! | `help` | lays out the help for a terminal, for man pages and for the manual |
-//! | `habits` | tips for the commands of etcdctl and redis-cli |
+//! | `tips` | tips for the commands of etcdctl and redis-cli |
 //! | `keys` | `put`, `get`, `delete`, `add`, `session`, `list`, `txn`, `export` and `import` |
 //! | `folder` | `import` and `export` with a folder of files |
 //! | `coordination` | `lease`, `expiry`, `watch` and `lock` |
@@ -58,7 +58,6 @@ mod etcd;
 mod exit;
 mod failure;
 mod folder;
-mod habits;
 mod help;
 mod input;
 mod keys;
@@ -69,6 +68,7 @@ mod node;
 mod output;
 mod past;
 mod prompt;
+mod tips;
 mod when;
 
 use access::{auth, quota, redis, role, user};
@@ -207,7 +207,7 @@ fn keep_own_rights() {
 pub fn main(arguments: impl IntoIterator<Item = OsString>, commit: &'static str) -> ExitCode {
     COMMIT.get_or_init(|| commit);
     keep_own_rights();
-    raftkv_args::warnings::print_with(output::complain);
+    raftkv_args::warnings::print_with(output::print_error);
     let arguments: Vec<OsString> = arguments.into_iter().collect();
     if arguments.get(1).is_some_and(|first| first == watchdog::ARGUMENT) {
         return watchdog::run().into();
@@ -232,7 +232,7 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>, commit: &'static str)
     let asks_no_cluster = matches!(&parsed.command, Command::Export(args) if args.reads_backup())
         || matches!(&parsed.command, Command::History(args) if args.reads_backup());
     if !asks_no_cluster && let Err(why) = login::read_credentials(&matches) {
-        output::complain(&why);
+        output::print_error(&why);
         return Exit::Usage.into();
     }
     run_command(parsed.command, &matches, &sources)

@@ -292,7 +292,7 @@ impl Gate {
                     let _ = to.shutdown(Shutdown::Write);
                 });
                 let (closed, reach) = (closed.clone(), reach.clone());
-                std::thread::spawn(move || pass_on(node, client, &closed, &reach));
+                std::thread::spawn(move || relay(node, client, &closed, &reach));
             }
         });
         gate
@@ -308,7 +308,7 @@ impl Gate {
     }
 }
 
-fn pass_on(mut node: TcpStream, mut client: TcpStream, closed: &Mutex<()>, reach: &Sender<()>) {
+fn relay(mut node: TcpStream, mut client: TcpStream, closed: &Mutex<()>, reach: &Sender<()>) {
     let (mut buffer, mut passed) = (vec![0; 64 * 1024], 0);
     while let Ok(count @ 1..) = node.read(&mut buffer) {
         passed += count;

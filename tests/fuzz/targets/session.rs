@@ -96,7 +96,7 @@ fn converse(said: &[u8], level: u32, choose: &mut dyn FnMut(Choice, usize) -> us
         } else if !asked.is_empty() {
             let PendingRequest { sequence, request, admitted, .. } = asked.remove(choose(Choice::Answer, asked.len()));
             assert_eq!(request.check(), Ok(()), "the pipeline lets only valid requests pass");
-            admission.give_back(admitted as usize);
+            admission.release(admitted as usize);
             pipeline.requests.on_reply(sequence, answer(&request), &mut admission);
         } else if pipeline.wants_input() && !unsaid.is_empty() {
             let (now, later) = unsaid.split_at(choose(Choice::Bytes, unsaid.len()));
@@ -118,8 +118,8 @@ fn take(from: &mut BytesMut, output: &mut Vec<u8>) {
 
 /// The requests in progress are those that wait in the pipeline, and those that it has passed on.
 fn check_counts(pipeline: &RequestPipeline, admission: &Admission, asked: &[PendingRequest]) {
-    let passed_on: usize = asked.iter().map(|asked| asked.admitted as usize).sum();
-    assert_eq!(admission.requests(), pipeline.requests.undispatched() + passed_on, "requests are counted wrongly");
+    let dispatched: usize = asked.iter().map(|asked| asked.admitted as usize).sum();
+    assert_eq!(admission.requests(), pipeline.requests.undispatched() + dispatched, "requests are counted wrongly");
 }
 
 fn check_bounds(pipeline: &RequestPipeline, said: &[u8]) {

@@ -140,7 +140,7 @@ pub fn wal_damaged(program: &[u8]) -> bool {
     let disk = truth.disk_with(&files);
     let Some(opened) = accepted(&disk, &files) else { return false };
     truth.check_nothing_is_invented(&opened);
-    go_on(opened, &disk).unwrap_or_else(|error| panic!("the next start is refused: {error}"));
+    append_and_recover(opened, &disk).unwrap_or_else(|error| panic!("the next start is refused: {error}"));
     true
 }
 
@@ -162,7 +162,7 @@ pub fn wal_forged(program: &[u8]) -> bool {
     while scrub.step(&mut opened.repairer, 4096).is_ok_and(|step| !step.is_finished) {}
     let _ = opened.reader.read(LogIndex(1), opened.recovered.log.last_index, usize::MAX);
     // Sectors that contradict each other, but have correct checksums, may be noticed only in this step.
-    let _ = go_on(opened, &disk);
+    let _ = append_and_recover(opened, &disk);
     true
 }
 
@@ -190,7 +190,7 @@ fn term_writes(disk: &MemoryDisk) -> u64 {
 }
 
 /// An accepted log takes another entry. After a power loss, recovery returns this entry or refuses the log.
-fn go_on(mut opened: OpenedLog, disk: &MemoryDisk) -> Result<(), OpenError> {
+fn append_and_recover(mut opened: OpenedLog, disk: &MemoryDisk) -> Result<(), OpenError> {
     let recovered = &opened.recovered;
     if recovered.hard_state.term.0 >= COUNTER_MAX || term_writes(disk) >= COUNTER_MAX {
         return Ok(());

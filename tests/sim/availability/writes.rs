@@ -137,7 +137,7 @@ impl World {
     /// A leader gives up a hand-over after an election timeout, whatever happens to the other nodes.
     pub(super) fn check_hand_overs(&mut self) -> Verdict {
         for at in 0..self.nodes.len() {
-            // A leader that hands over names no leader. A damaged leader that only lends its log does the same.
+            // A leader that hands over names no leader. A leader without state does the same.
             let term = self.led_term(at).filter(|_| {
                 self.is_awake(at)
                     && !self.is_impaired(at)

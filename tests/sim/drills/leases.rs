@@ -112,7 +112,7 @@ impl World {
         }
     }
 
-    pub(super) fn go_on_with_lease(&mut self, stage: u32) {
+    pub(super) fn continue_lease_drill(&mut self, stage: u32) {
         match (self.course.lease_round.expect("the round has begun"), stage) {
             (Round::Stale, 1) => self.let_nothing_from_leader(),
             (Round::Stale, 2) => self.let_late_promises_through(),
@@ -179,8 +179,8 @@ impl World {
     /// Damages the last write, and starts a scrub as an operator would.
     fn damage_and_scrub(&mut self, at: usize) {
         self.damage_last_write(at);
-        if let Some((_, mut exits)) = self.turn(at, Actor::Consensus) {
-            exits.to_background(BackgroundEvent::Scrub);
+        if let Some((_, mut outbox)) = self.turn(at, Actor::Consensus) {
+            outbox.to_background(BackgroundEvent::Scrub);
         }
         self.arm(at);
     }

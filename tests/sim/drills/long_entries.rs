@@ -121,7 +121,7 @@ impl World {
     }
 
     /// The stage is the number of the step, from 1 on.
-    pub(super) fn go_on_with_long_entry(&mut self, stage: u32) {
+    pub(super) fn continue_long_entry_drill(&mut self, stage: u32) {
         let round = self.course.long_entry.as_mut().expect("the round has begun");
         let Some(&(step, pause_ms)) = round.kind.steps().get(stage as usize - 1) else { return self.carry_out() };
         match (step, round.lease) {

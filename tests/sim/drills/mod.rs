@@ -98,11 +98,11 @@ impl World {
             (Drill::BlindPair, 1) => self.lose_end_of_log(),
             (Drill::BlindPair, 2) => self.leave_alone_with_laggard(),
             (Drill::BlindPair, 3) => self.carry_out(),
-            (Drill::Lease, stage) => self.go_on_with_lease(stage),
+            (Drill::Lease, stage) => self.continue_lease_drill(stage),
             (Drill::Laggard, 1) => self.let_laggard_in(),
             (Drill::Laggard, 3) => self.disturb_laggard(),
             (Drill::Laggard, 4) => self.carry_out(),
-            (Drill::LongEntry, stage) => self.go_on_with_long_entry(stage),
+            (Drill::LongEntry, stage) => self.continue_long_entry_drill(stage),
             (Drill::NarrowLinks, _) => return self.check_leader_stayed(),
             _ => self.end_round(),
         }

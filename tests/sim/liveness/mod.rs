@@ -128,7 +128,7 @@ impl World {
     fn end_faults_of(&mut self, at: usize, is_in: bool) {
         let now = self.now;
         let node = &mut self.nodes[at];
-        node.mend_disk();
+        node.repair_disk();
         node.memory.change(|figures| figures.filled_percent = 0);
         node.stalled_until = 0;
         node.clock.drift(now, 0);

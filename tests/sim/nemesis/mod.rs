@@ -190,7 +190,7 @@ impl World {
             FaultEnd::Reelect(id) => self.transfer_to(Some(id)),
             FaultEnd::Roll(next) => self.roll(next),
             FaultEnd::Unclog { from, to } => self.network.paths.unclog(from, to),
-            FaultEnd::DiskIsFine(at) => self.nodes[at].mend_disk(),
+            FaultEnd::DiskIsFine(at) => self.nodes[at].repair_disk(),
             FaultEnd::BuffersFreed(at) => self.nodes[at].memory.change(|figures| figures.filled_percent = 0),
         }
     }
@@ -303,8 +303,8 @@ impl World {
     }
 
     pub fn tell_consensus(&mut self, at: usize, event: ConsensusEvent) {
-        if let Some((_, mut exits)) = self.turn(at, Actor::Net) {
-            exits.to_consensus(event);
+        if let Some((_, mut outbox)) = self.turn(at, Actor::Net) {
+            outbox.to_consensus(event);
             self.arm(at);
         }
     }
@@ -370,7 +370,7 @@ impl World {
     }
 
     /// The node has handled the events that waited for the end of its pause.
-    pub fn go_on(&mut self, at: usize) {
+    pub fn resume(&mut self, at: usize) {
         let node = &mut self.nodes[at];
         if node.paused_until > self.now {
             return; // the node is paused again

@@ -180,8 +180,8 @@ impl World {
             note!(self, at + 1, Kind::Receive, event.credit_bytes() as u64, "{}", Shown(&event));
             self.observe_peers(at, &event);
         }
-        let (_, mut exits) = self.turn(at, Actor::Net).expect("the process runs");
-        exits.to_consensus(ConsensusEvent::FromNet(event));
+        let (_, mut outbox) = self.turn(at, Actor::Net).expect("the process runs");
+        outbox.to_consensus(ConsensusEvent::FromNet(event));
         Ok(())
     }
 

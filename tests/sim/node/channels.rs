@@ -60,7 +60,7 @@ pub fn take_due<T>(channels: &mut [Channel<T>], now: Time, random: &mut Random, 
     std::iter::from_fn(take_next).take(most).collect()
 }
 
-/// The exits for one turn of an actor. The type also gives access to the actor's inbox, since both are channels.
+/// The outbox for one turn of an actor. The type also gives access to the actor's inbox, since both are channels.
 pub struct SimEventSink<'a> {
     pub channels: &'a mut Channels,
     pub from: Actor,

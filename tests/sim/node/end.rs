@@ -27,19 +27,19 @@ impl World {
         let disk = self.nodes[at].disk.clone();
         let now = self.nodes[at].clock.now(self.now);
         let mut cut_installs = 0;
-        let Some((actors, mut exits)) = self.turn(at, Actor::Wal) else { return };
+        let Some((actors, mut outbox)) = self.turn(at, Actor::Wal) else { return };
         if actors.wal_busy_until.is_some() {
             disk.power_off_at(operations);
             let installs = actors.wal.persists().iter().any(|persist| persist.install.is_some());
             let before = disk.faults(DiskFault::InterruptedOperation);
-            let _ = actors.wal.persist(&mut exits);
+            let _ = actors.wal.persist(&mut outbox);
             cut_installs = u64::from(installs && disk.faults(DiskFault::InterruptedOperation) > before);
         }
         if let Some((_, event)) = actors.background_busy.take() {
             disk.power_off_at(operations.div_ceil(3)); // a step has few operations
             let _ = match event {
-                Some(event) => actors.background.on_event(now, event, &mut exits),
-                None => actors.background.on_time(now, &mut exits),
+                Some(event) => actors.background.on_event(now, event, &mut outbox),
+                None => actors.background.on_time(now, &mut outbox),
             };
         }
         self.tally.add(Fault::InstallCut, cut_installs);

@@ -229,7 +229,7 @@ impl Node {
     }
 
     /// The disk has space again, and its operations succeed. Damaged data stays damaged.
-    pub fn mend_disk(&self) {
+    pub fn repair_disk(&self) {
         self.disk.set_rates(DiskRates::default());
         self.disk.set_capacity(u64::MAX);
     }
@@ -256,7 +256,7 @@ pub fn log_terms(log: &raftkv_raft::LogTail, commit: &Commit) -> Vec<Term> {
 }
 
 impl World {
-    /// The process of node `at`, if it runs, and the exits for a turn of its actor `from`.
+    /// The process of node `at`, if it runs, and the outbox for a turn of its actor `from`.
     pub fn turn(&mut self, at: usize, from: Actor) -> Option<(&mut Actors, SimEventSink<'_>)> {
         let Running { actors, channels, .. } = self.nodes[at].running_mut()?;
         let (now, wake) = (self.now, self.plan.delays.wake);

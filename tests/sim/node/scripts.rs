@@ -31,10 +31,10 @@ impl Interpreter for NoLua {
 
 impl World {
     pub(super) fn run_scripts(&mut self, at: usize) {
-        let Some((actors, mut exits)) = self.turn(at, Actor::Scripts) else { return };
-        let Some(job) = take_due(&mut exits.channels.scripts, exits.now, exits.random, 1).pop() else { return };
-        let has_time = exits.random.below(4) > 0;
-        exits.to_consensus(ConsensusEvent::ScriptResults(actors.scripts.run(&job, 0, || has_time)));
+        let Some((actors, mut outbox)) = self.turn(at, Actor::Scripts) else { return };
+        let Some(job) = take_due(&mut outbox.channels.scripts, outbox.now, outbox.random, 1).pop() else { return };
+        let has_time = outbox.random.below(4) > 0;
+        outbox.to_consensus(ConsensusEvent::ScriptResults(actors.scripts.run(&job, 0, || has_time)));
         self.tally.count_if(Fault::ScriptSawPending, job.settled_before < job.scripts[0].number);
     }
 }

@@ -117,10 +117,10 @@ impl World {
     fn run_consensus(&mut self, at: usize) -> Verdict {
         self.observe_leaderless(at);
         let now = self.nodes[at].clock.now(self.now);
-        let Some((actors, mut exits)) = self.turn(at, Actor::Consensus) else { return Ok(()) };
+        let Some((actors, mut outbox)) = self.turn(at, Actor::Consensus) else { return Ok(()) };
         // Sometimes the actor reads its inbox while more events arrive.
-        let most = if exits.random.one_in(16) { 1 + exits.random.index(4) } else { 4096 };
-        let events = take_due(&mut exits.channels.consensus, exits.now, exits.random, most);
+        let most = if outbox.random.one_in(16) { 1 + outbox.random.index(4) } else { 4096 };
+        let events = take_due(&mut outbox.channels.consensus, outbox.now, outbox.random, most);
         let count = events.len();
         let kept = Vec::from_iter(events.iter().filter_map(kept_lease));
         let compactions = Vec::from_iter(events.iter().filter_map(request_of).flat_map(requested_compactions));
@@ -134,8 +134,8 @@ impl World {
         let has_taken = Cell::new(false);
         let clock = || if has_taken.get() { now } else { before };
         let taken = events.into_iter().inspect(|_| has_taken.set(true));
-        let after = actors.consensus.turn(clock, taken, &mut exits);
-        let audited = std::mem::take(&mut exits.channels.audit);
+        let after = actors.consensus.turn(clock, taken, &mut outbox);
+        let audited = std::mem::take(&mut outbox.channels.audit);
         let is_collecting = actors.consensus.replica().collects_writes_until().is_some();
         let collects_reads = actors.consensus.replica().collects_reads_until().is_some();
         self.tally.count_if(Fault::WritesCollected, is_collecting);
@@ -202,12 +202,12 @@ impl World {
         let (persist, dies_voting) = (self.plan.delays.persist, self.plan.dies_voting);
         let slow_fsync =
             self.liveness.slow_election.as_ref().map_or(self.fsync_delay_in_drill(), |election| election.fsyncs[at]);
-        let Some((actors, mut exits)) = self.turn(at, Actor::Wal) else { return Ok(()) };
-        for event in take_due(&mut exits.channels.wal, now, exits.random, usize::MAX) {
+        let Some((actors, mut outbox)) = self.turn(at, Actor::Wal) else { return Ok(()) };
+        for event in take_due(&mut outbox.channels.wal, now, outbox.random, usize::MAX) {
             assert!(actors.wal.take(event), "a simulated wal is never abandoned");
         }
         if actors.wal.persists().is_empty() {
-            actors.wal.before_sleep(&mut exits);
+            actors.wal.before_sleep(&mut outbox);
             return Ok(());
         }
         let votes = |persist: &Persist| persist.hard_state.is_some_and(|state| state.vote.is_some());
@@ -215,7 +215,7 @@ impl World {
         let installs = actors.wal.persists().iter().any(|persist| persist.install.is_some());
         let last_act = last_act.filter(|_| is_vote);
         let slowness = slow_fsync * super::super::slow_election::fsyncs_for(actors.wal.persists());
-        let until = disk_due + persist.draw(exits.random) + slowness + last_act.unwrap_or_default();
+        let until = disk_due + persist.draw(outbox.random) + slowness + last_act.unwrap_or_default();
         actors.wal_busy_until = Some(until);
         let is_shot = is_vote && dies_voting > 0 && self.faults_are_on && self.random.happens(dies_voting);
         if is_shot || last_act.is_some() {
@@ -240,16 +240,16 @@ impl World {
 
     /// Returns false if the node has ended.
     fn finish_persist(&mut self, at: usize) -> Result<bool, Violation> {
-        let Some((actors, mut exits)) = self.turn(at, Actor::Wal) else { return Ok(false) };
+        let Some((actors, mut outbox)) = self.turn(at, Actor::Wal) else { return Ok(false) };
         let installed = |persist: &Persist| persist.install.filter(|install| install.replaces_log);
         let entries = |persist: &Persist| {
             persist.entries.len() + installed(persist).map_or(0, |install| install.last.index.0 as usize)
         };
         let of = |persist: &Persist| (persist.seq.0, entries(persist), persist.hard_state);
         let mut persists: Vec<_> = actors.wal.persists().iter().map(of).collect();
-        match actors.wal.persist(&mut exits) {
+        match actors.wal.persist(&mut outbox) {
             Ok(()) => {
-                actors.wal.before_sleep(&mut exits);
+                actors.wal.before_sleep(&mut outbox);
                 // On a full disk, the other requests wait.
                 persists.truncate(persists.len() - actors.wal.persists().len());
                 let seq = persists.last().map_or(0, |(seq, ..)| *seq);
@@ -292,7 +292,7 @@ impl World {
         self.observe_task(at, event.as_ref())?;
         let receiver = if let Some(BackgroundEvent::ReadSnapshot(read)) = &event { Some(read.to) } else { None };
         let moment = self.nodes[at].clock.now(self.now);
-        let Some((actors, mut exits)) = self.turn(at, Actor::Background) else { return Ok(false) };
+        let Some((actors, mut outbox)) = self.turn(at, Actor::Background) else { return Ok(false) };
         let kind = event.as_ref().and_then(counted);
         let installed =
             if let Some(BackgroundEvent::Installed(snapshot)) = &event { Some(snapshot.last().index) } else { None };
@@ -301,8 +301,8 @@ impl World {
         raftkv_clock::simulated::set(moment);
         raftkv_clock::simulated::set_step_time(moment.since(begun_at));
         let done = match event {
-            Some(event) => actors.background.on_event(begun_at, event, &mut exits),
-            None => actors.background.on_time(begun_at, &mut exits),
+            Some(event) => actors.background.on_event(begun_at, event, &mut outbox),
+            None => actors.background.on_time(begun_at, &mut outbox),
         };
         let causes = self.causes_after(at, DiskStep::Other);
         if let Err(failure) = done {
@@ -338,17 +338,17 @@ impl World {
         let node = &self.nodes[at];
         let (now, moment, disk_due) = (self.now, node.clock.now(self.now), node.stalled_until.max(self.now));
         let (work, spoils, is_wrong) = (self.plan.delays.background, node.spoils_snapshot, node.is_wrong);
-        let Some((actors, exits)) = self.turn(at, Actor::Background) else { return };
+        let Some((actors, outbox)) = self.turn(at, Actor::Background) else { return };
         let delay = actors.background.sleeps_until().filter(|at| *at <= moment).map(|at| moment.since(at));
         // The real thread does the due work after each event, so a queue of events can't starve its jobs.
         let is_overdue = delay.is_some_and(|delay| delay.as_nanos() as Time > 2 * work.high);
-        let mut event = take_due(&mut exits.channels.background, now, exits.random, usize::from(!is_overdue)).pop();
+        let mut event = take_due(&mut outbox.channels.background, now, outbox.random, usize::from(!is_overdue)).pop();
         if event.is_none() && delay.is_none() {
             return;
         }
         // A notice of a trim needs no disk. Each tick may send one, so with the time of a task they would queue up without end.
         let is_notice = matches!(event, Some(BackgroundEvent::HistoryTrimmed { .. }));
-        let until = if is_notice { now } else { disk_due + work.draw(exits.random) };
+        let until = if is_notice { now } else { disk_due + work.draw(outbox.random) };
         let begun = event.as_ref().and_then(counted);
         let is_spoiled = spoils && begun == Some(Fault::SnapshotBegun);
         let mut wrong = None;
@@ -377,8 +377,8 @@ impl World {
     }
 
     fn post_due(&mut self, at: usize, until: Time) -> Verdict {
-        let Some((_, exits)) = self.turn(at, Actor::Net) else { return Ok(()) };
-        let mut events = take_due(&mut exits.channels.net, until, exits.random, usize::MAX);
+        let Some((_, outbox)) = self.turn(at, Actor::Net) else { return Ok(()) };
+        let mut events = take_due(&mut outbox.channels.net, until, outbox.random, usize::MAX);
         self.post(at, &mut events)
     }
 }

@@ -160,7 +160,7 @@ impl World {
     pub(super) fn exchange_directory(&mut self, at: usize, directory: Directory) -> Directory {
         self.kill(at);
         let node = &mut self.nodes[at];
-        node.mend_disk();
+        node.repair_disk();
         if self.volumes.random.one_in(2) {
             node.disk.lose_power();
         }

@@ -61,7 +61,7 @@ impl World {
         self.tally.count(Fault::MajorityLost);
         note!(self, 0, Kind::Phase, 3, "faults end, but no majority has its directories");
         for at in 0..self.plan.nodes {
-            self.nodes[at].mend_disk();
+            self.nodes[at].repair_disk();
             self.start(at);
         }
         let last = self.checks.matching.last_index();

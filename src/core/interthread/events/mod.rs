@@ -281,7 +281,7 @@ impl PeerCredit {
         self.0.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    pub fn give_back(&self, bytes: usize) {
+    pub fn release(&self, bytes: usize) {
         let before = self.0.fetch_sub(bytes, Ordering::Relaxed);
         debug_assert!(before >= bytes, "{bytes} bytes were given back of {before} taken");
     }

@@ -244,7 +244,7 @@ impl Raft {
     /// first act is to write an entry.
     pub(super) fn is_electable(&self) -> bool {
         let intact = self.may_vote() && !(self.repair.suspect && self.log.is_empty());
-        let has_state = self.has_right_state() || self.may_lend_log();
+        let has_state = self.has_right_state() || self.may_lead_without_state();
         // If all snapshots are ruined, the node may not know the members, and would count the votes of non-members.
         let lacks_members = self.lacks_state() && self.membership.history().is_empty() && !mutant(Guard::MembersKnown);
         intact && has_state && !lacks_members && self.space < Space::Exhausted

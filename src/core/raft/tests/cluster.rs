@@ -510,7 +510,7 @@ impl Cluster {
         }
         state.wal.extend(out.persists);
         let view = state.raft.as_ref().expect("it has just made a step").view();
-        // A leader that only lends its log looks like a candidate.
+        // A leader without state looks like a candidate.
         if matches!(view.role, Role::Leader | Role::Candidate) {
             self.check_majority(node, view.commit);
         }

@@ -57,7 +57,7 @@ impl Clients {
                 }
                 *handed_on = self.meter.on_request(origin, request, connection, *queued_at, now);
             }
-            self.watches.pass_on(now, outgoing, consensus);
+            self.watches.dispatch(now, outgoing, consensus);
         }
         if own_replies.is_empty() {
             return false;

@@ -81,7 +81,7 @@ impl Clients {
     fn continue_handshake(&mut self, table: &mut ConnectionTable, id: ConnectionId) -> bool {
         let Some(connection) = table.get_mut(id).filter(|connection| connection.readable) else { return false };
         self.budget.spend_handshake();
-        match connection.transport.go_on_with_handshake(&mut self.chunk) {
+        match connection.transport.continue_handshake(&mut self.chunk) {
             Err(error) if error.kind() == ErrorKind::Interrupted => table.make_ready(id),
             Err(error) if error.kind() != ErrorKind::WouldBlock => self.on_read_error(table, id, &error),
             _ if connection.transport.is_handshaking() => {

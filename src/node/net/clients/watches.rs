@@ -38,10 +38,10 @@ impl LoopWatches {
         LoopWatches { engine: WatchEngine::new(EngineId(loop_id.0.into()), shared), began: now, answers: Vec::new() }
     }
 
-    /// See [`Outgoing::pass_on`].
+    /// See [`Outgoing::dispatch`].
     #[inline]
-    pub fn pass_on(&mut self, now: Instant, outgoing: Outgoing, consensus: &mut dyn Deliver) {
-        outgoing.pass_on(|| Moment::ZERO + (now - self.began), &mut self.engine, consensus);
+    pub fn dispatch(&mut self, now: Instant, outgoing: Outgoing, consensus: &mut dyn Deliver) {
+        outgoing.dispatch(|| Moment::ZERO + (now - self.began), &mut self.engine, consensus);
     }
 
     /// See [`WatchEngine::takes_reply`].

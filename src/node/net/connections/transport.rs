@@ -260,7 +260,7 @@ impl Transport {
 
     /// Reads only as far as the handshake needs. All later input stays for [`Transport::read`]. `buffer` is only
     /// scratch space.
-    pub fn go_on_with_handshake(&mut self, buffer: &mut [u8]) -> io::Result<()> {
+    pub fn continue_handshake(&mut self, buffer: &mut [u8]) -> io::Result<()> {
         let Some(security) = &mut self.security else { return Ok(()) };
         security.decide(&mut self.socket)?;
         let TlsStage::Encrypted { session, .. } = &mut security.stage else { return Ok(()) };

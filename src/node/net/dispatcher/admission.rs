@@ -147,7 +147,7 @@ impl Admission {
     }
 
     /// Stops counting requests that were answered or dropped.
-    pub fn give_back(&mut self, requests: usize) {
+    pub fn release(&mut self, requests: usize) {
         self.requests = self.requests.checked_sub(requests).expect("no more is given back than was taken");
     }
 }

@@ -237,7 +237,7 @@ impl Dispatcher {
     #[inline]
     fn count_reply(&mut self, reply: &Reply, requests: u32, admitted: u32) {
         self.counters.count_reply(reply, requests);
-        self.admission.give_back(admitted as usize);
+        self.admission.release(admitted as usize);
     }
 
     /// Moves the shared requests to the outgoing events, so that no further call can join them. Several connections can

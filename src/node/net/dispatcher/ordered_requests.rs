@@ -164,13 +164,13 @@ impl Dispatcher {
         }
         pending.extend(queued.into_iter().map(|queued| queued.pending));
         self.discard(pending);
-        self.admission.give_back(client.pipeline.requests.take_undispatched());
+        self.admission.release(client.pipeline.requests.take_undispatched());
         client.end_watches(&mut self.admission, &mut self.outgoing);
     }
 
     /// Drops requests that will never reach consensus, and stops counting them against the limit on requests in
     /// progress.
     pub(super) fn discard(&mut self, pending: &mut Vec<PendingRequest>) {
-        self.admission.give_back(pending.drain(..).map(|request| request.admitted as usize).sum());
+        self.admission.release(pending.drain(..).map(|request| request.admitted as usize).sum());
     }
 }

@@ -32,7 +32,7 @@ pub enum Outgoing {
 impl Outgoing {
     /// Gives the event to the loop's watch engine, or to consensus. Reads the `clock` only for the watch engine.
     #[inline]
-    pub fn pass_on(self, clock: impl FnOnce() -> Moment, watches: &mut WatchEngine, consensus: &mut dyn Deliver) {
+    pub fn dispatch(self, clock: impl FnOnce() -> Moment, watches: &mut WatchEngine, consensus: &mut dyn Deliver) {
         match self {
             Outgoing::Event { event, .. } => match WatchRoute::from_event(event) {
                 WatchRoute::Engine(origin, request) => watches.on_request(clock(), origin, request, consensus),

@@ -44,7 +44,7 @@ pub struct PeerAddresses {
     /// The address that the peer has announced in its handshake.
     announced: Option<Arc<str>>,
     /// The address at which another node has reached the peer last.
-    passed_on: Option<Arc<str>>,
+    relayed: Option<Arc<str>>,
     /// Attempts that have failed since the first address was tried.
     failures: usize,
     suffix: Option<PeerSuffix>,
@@ -58,7 +58,7 @@ impl PeerAddresses {
             preferred: None,
             given: None,
             announced: None,
-            passed_on: None,
+            relayed: None,
             failures: 0,
             suffix: None,
         }
@@ -89,7 +89,7 @@ impl PeerAddresses {
         let announced = self.announced.clone().or_else(|| Some(Arc::clone(dialed)));
         PeerAddresses {
             announced,
-            passed_on: self.passed_on.clone(),
+            relayed: self.relayed.clone(),
             suffix: self.suffix.clone(),
             ..PeerAddresses::new(listed)
         }
@@ -99,7 +99,7 @@ impl PeerAddresses {
     pub fn next(&self) -> &Arc<str> {
         let mut different: Vec<&Arc<str>> = Vec::new();
         let configured = self.preferred.iter().chain(&self.given).chain([&self.listed]).chain(&self.further);
-        for address in configured.chain(&self.announced).chain(&self.passed_on) {
+        for address in configured.chain(&self.announced).chain(&self.relayed) {
             let is_own = self.suffix.as_ref().is_none_or(|suffix| suffix.covers(address));
             if is_own && !different.iter().any(|known| is_same_address(known, address)) {
                 different.push(address);
@@ -125,9 +125,9 @@ impl PeerAddresses {
     }
 
     /// Notes the address at which another node reaches the peer.
-    pub fn pass_on(&mut self, address: Arc<str>) {
-        if is_dialable(&address) && address.len() <= ADDRESS_BYTES_MAX && !mutant(Guard::AddressesPassedOn) {
-            self.passed_on = Some(address);
+    pub fn set_relayed(&mut self, address: Arc<str>) {
+        if is_dialable(&address) && address.len() <= ADDRESS_BYTES_MAX && !mutant(Guard::AddressesRelayed) {
+            self.relayed = Some(address);
         }
     }
 
@@ -146,7 +146,7 @@ impl PeerAddresses {
         self.failures = 0;
         self.preferred = None;
         self.announced = None;
-        self.passed_on = None;
+        self.relayed = None;
     }
 }
 
@@ -185,7 +185,7 @@ mod tests {
         let peer = NodeId::new(2).unwrap();
         let suffix = "copy".parse::<PeerSuffix>().unwrap().with_members([(peer, "b.copy:1".into())]);
         let mut addresses = PeerAddresses::new("b.shop:1".into()).relisted("c.shop:1".into(), &"b.shop:1".into());
-        addresses.pass_on("d.shop:1".into());
+        addresses.set_relayed("d.shop:1".into());
         addresses.confine(peer, &suffix);
         for _ in 0..4 {
             assert_eq!(&**addresses.next(), "b.copy:1");
@@ -228,8 +228,8 @@ mod tests {
     #[test]
     fn a_passed_on_address_comes_last_and_outlasts_an_older_entry_of_the_log() {
         let mut addresses = PeerAddresses::new("first:1".into());
-        addresses.pass_on("third:1".into());
-        addresses.pass_on("0.0.0.0:1".into());
+        addresses.set_relayed("third:1".into());
+        addresses.set_relayed("0.0.0.0:1".into());
         let mut addresses = addresses.relisted("second:1".into(), &"first:1".into());
         for expected in ["second:1", "first:1", "third:1", "second:1"] {
             assert_eq!(&**addresses.next(), expected);

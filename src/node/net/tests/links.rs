@@ -522,7 +522,7 @@ fn without_credit_no_peer_is_read_until_there_is_some() {
         node.assert_alive();
     }
     assert!(node.from_net.try_iter().all(|event| is_about_links(&event)), "it was read");
-    node.credit.give_back(NetLimits::default().peer_credit_bytes_max);
+    node.credit.release(NetLimits::default().peer_credit_bytes_max);
     for round in 0..100 {
         assert_eq!(node.message(), heartbeat(2, 1, round));
     }
@@ -578,11 +578,11 @@ fn a_forwarded_keep_alive_overtakes_a_backlog_that_keeps_other_requests_out() {
     let (_, id, reply) = one.unsent();
     assert_eq!((id, reply.result.unwrap_err().code), (2, ErrorCode::Busy));
 
-    two.credit.give_back(NetLimits::default().peer_credit_bytes_max);
+    two.credit.release(NetLimits::default().peer_credit_bytes_max);
     let mut earlier = 0;
     two.expect("the keep-alive", |event| {
         if let FromNet::Raft { message } = &event {
-            two.credit.give_back(message.cost_bytes());
+            two.credit.release(message.cost_bytes());
             earlier += 1;
         }
         matches!(event, FromNet::Forwarded { id: 1, .. }).then_some(())

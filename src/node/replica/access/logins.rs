@@ -154,11 +154,11 @@ impl Authenticator {
     #[inline]
     pub fn end_turn(&mut self, turn: &TurnContext, auditor: &mut Auditor, effects: &mut Effects) {
         if !self.logins.is_idle() {
-            self.pass_on(turn, auditor, effects);
+            self.dispatch(turn, auditor, effects);
         }
     }
 
-    fn pass_on(&mut self, turn: &TurnContext, auditor: &mut Auditor, effects: &mut Effects) {
+    fn dispatch(&mut self, turn: &TurnContext, auditor: &mut Auditor, effects: &mut Effects) {
         if let Some(job) = self.logins.take_job(turn.now) {
             effects.password_job = Some(job);
         }
@@ -188,7 +188,7 @@ impl Authenticator {
 
     pub fn give_up(&mut self, turn: &TurnContext, auditor: &mut Auditor, effects: &mut Effects) {
         self.logins.give_up();
-        self.pass_on(turn, auditor, effects);
+        self.dispatch(turn, auditor, effects);
     }
 }
 

@@ -388,9 +388,9 @@ impl Replica {
         self.budget.data_bytes_max()
     }
 
-    /// See [`raftkv_raft::Raft::elected_past`].
-    pub fn elected_past(&self) -> &[NodeId] {
-        self.turn.cluster.raft().elected_past()
+    /// See [`raftkv_raft::Raft::suspect_electors`].
+    pub fn suspect_electors(&self) -> &[NodeId] {
+        self.turn.cluster.raft().suspect_electors()
     }
 
     pub fn health(&self) -> Health {

@@ -218,7 +218,7 @@ impl Replica {
         if effects.raft.adopted.take().is_some() {
             self.discard_state(effects);
         }
-        self.snapshots.requests().pass_on(&self.turn, effects);
+        self.snapshots.requests().dispatch(&self.turn, effects);
         self.membership.maybe_record_cluster_id(&mut self.turn.cluster, effects);
     }
 

@@ -237,8 +237,8 @@ impl Forwarder {
             effects.reply(held.recipient, unreachable_leader_reply(turn));
         }
         let leader = turn.cluster.raft().term_and_leader().1;
-        let may_go_on = leader.is_some_and(|leader| !turn.cluster.peers().has_no_link(leader));
-        self.release_due |= may_go_on || !expects_leader(turn);
+        let may_forward = leader.is_some_and(|leader| !turn.cluster.peers().has_no_link(leader));
+        self.release_due |= may_forward || !expects_leader(turn);
     }
 
     /// The answer of the node to which this one has forwarded a request.

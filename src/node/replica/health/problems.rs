@@ -22,8 +22,8 @@ pub fn add_own_problems(turn: &TurnContext, names: OptionNames, problems: &mut V
     }
     problems.extend(turn.cluster.withdrawal(names));
     // A leader reports this until its term ends, because the operator may have missed the log line about the election.
-    if !raft.elected_past().is_empty() {
-        problems.push(Problem::WritesMayBeLost { term: raft.view().term, damaged: raft.elected_past().to_vec() });
+    if !raft.suspect_electors().is_empty() {
+        problems.push(Problem::WritesMayBeLost { term: raft.view().term, damaged: raft.suspect_electors().to_vec() });
     }
     problems.extend(uncounted_problem(&turn.cluster, names));
     problems.extend(why_term_uncommitted(turn));

@@ -31,7 +31,7 @@ struct PendingSnapshot {
     at_least: LogIndex,
     deadline: Moment,
     /// The background thread knows about the request.
-    is_passed_on: bool,
+    is_dispatched: bool,
 }
 
 impl SnapshotRequests {
@@ -47,18 +47,18 @@ impl SnapshotRequests {
             return effects.reply(recipient, Reply::refused(ErrorCode::NoSnapshot, why, turn.cluster.leader()));
         }
         let at_least = if at_least == LogIndex::ZERO { turn.state.applied() } else { at_least };
-        self.0.push(PendingSnapshot { recipient, at_least, deadline, is_passed_on: false });
+        self.0.push(PendingSnapshot { recipient, at_least, deadline, is_dispatched: false });
     }
 
     /// Passes on the requests whose entry is applied.
-    pub fn pass_on(&mut self, turn: &TurnContext, effects: &mut Effects) {
+    pub fn dispatch(&mut self, turn: &TurnContext, effects: &mut Effects) {
         if self.0.is_empty() || turn.cluster.level() < SNAPSHOTS_LEVEL {
             return;
         }
         let applied = turn.state.applied();
-        let is_ready = |request: &&mut PendingSnapshot| !request.is_passed_on && request.at_least <= applied;
+        let is_ready = |request: &&mut PendingSnapshot| !request.is_dispatched && request.at_least <= applied;
         for request in self.0.iter_mut().filter(is_ready) {
-            request.is_passed_on = true;
+            request.is_dispatched = true;
             effects.snapshot_wanted = effects.snapshot_wanted.max(Some(request.at_least));
         }
     }
@@ -67,7 +67,7 @@ impl SnapshotRequests {
     pub fn on_snapshot_ended(&mut self, cluster: &ClusterState, ended: &EndedSnapshot, effects: &mut Effects) {
         let leader = cluster.leader();
         let is_over = |request: &mut PendingSnapshot| {
-            request.is_passed_on && (ended.result.is_err() || request.at_least <= ended.index)
+            request.is_dispatched && (ended.result.is_err() || request.at_least <= ended.index)
         };
         for request in self.0.extract_if(.., is_over) {
             let reply = Reply { result: ended.result.clone(), leader: leader.clone() };
@@ -101,7 +101,7 @@ fn why_late(turn: &TurnContext, request: &PendingSnapshot) -> (ErrorCode, String
         let why = format!("the snapshot of node {id} waits for its disk: {}; {way_out}", shortage.what);
         return (ErrorCode::NoSpace, why);
     }
-    if request.is_passed_on {
+    if request.is_dispatched {
         let why = format!("node {id} is still writing or checking its snapshot; ask again to wait for it");
         return (ErrorCode::Timeout, why);
     }

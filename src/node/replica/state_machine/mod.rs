@@ -243,8 +243,8 @@ impl StateMachine {
     /// its committed entries are applied. It must come before any message of the turn leaves, above all before a vote
     /// for another node. Only a follower defers entries, and a follower has no lease.
     pub fn publish_lease(&self, cluster: &ClusterState, effects: &Effects) {
-        let goes_on = !cluster.is_draining() && effects.fatal.is_none();
-        let until = cluster.raft().lease_until(self.applied).filter(|_| goes_on);
+        let is_serving = !cluster.is_draining() && effects.fatal.is_none();
+        let until = cluster.raft().lease_until(self.applied).filter(|_| is_serving);
         if cluster.is_draining() {
             self.shared.status.publish_stopping();
         }

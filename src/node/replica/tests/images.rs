@@ -122,7 +122,7 @@ fn requests_about_a_node_itself_are_not_answered_for_another_node() {
     let mut rig = following();
     let requests = [Request::Image { prefix: "".into() }, Request::ImageChunk { image: 7, chunk: 1 }, Request::Report];
     for request in requests {
-        let passed_on = rig.on_net(FromNet::Forwarded {
+        let forwarded = rig.on_net(FromNet::Forwarded {
             caller: Default::default(),
             from: node(2),
             instance: crate::testing::instance(2),
@@ -131,7 +131,7 @@ fn requests_about_a_node_itself_are_not_answered_for_another_node() {
             request,
             is_interleaved: false,
         });
-        let [ToNet::ForwardReply { id: 7, reply, .. }] = &passed_on.net[..] else { panic!("{passed_on:?}") };
+        let [ToNet::ForwardReply { id: 7, reply, .. }] = &forwarded.net[..] else { panic!("{forwarded:?}") };
         assert_eq!(code(reply), Some(ErrorCode::BadArguments));
     }
 }

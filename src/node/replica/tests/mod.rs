@@ -134,7 +134,7 @@ fn a_request_for_latencies_that_comes_to_consensus_is_refused() {
     rig.lead();
     let effects = rig.ask(Request::Latency);
     assert_eq!(code(replies(&effects)[0].1), Some(ErrorCode::BadArguments));
-    let passed_on = FromNet::Forwarded {
+    let forwarded = FromNet::Forwarded {
         caller: Default::default(),
         from: node(2),
         instance: instance(2),
@@ -143,7 +143,7 @@ fn a_request_for_latencies_that_comes_to_consensus_is_refused() {
         request: Request::Latency,
         is_interleaved: false,
     };
-    let effects = rig.on_net(passed_on);
+    let effects = rig.on_net(forwarded);
     let [ToNet::ForwardReply { id: 7, reply, .. }] = &effects.net[..] else { panic!("{effects:?}") };
     assert_eq!(code(reply), Some(ErrorCode::BadArguments));
 }

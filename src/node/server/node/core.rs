@@ -175,7 +175,7 @@ impl OpenedCore {
         if let Some(event) = first_event {
             to_consensus.send(event);
         }
-        let exits = |on_role_change| Channels {
+        let outbox = |on_role_change| Channels {
             to_consensus: to_consensus.clone(),
             to_wal: to_wal.clone(),
             to_background: to_background.clone(),
@@ -189,11 +189,11 @@ impl OpenedCore {
             on_role_change,
         };
         let consensus =
-            ConsensusLoop { consensus, inbox: receiver, exits: exits(on_role_change), shutdown: shutdown.clone() };
+            ConsensusLoop { consensus, inbox: receiver, outbox: outbox(on_role_change), shutdown: shutdown.clone() };
         let background = BackgroundLoop {
             background,
             inbox: background_inbox,
-            exits: exits(Box::new(|| {})),
+            outbox: outbox(Box::new(|| {})),
             shutdown: shutdown.clone(),
         };
         let mut threads = vec![
@@ -202,7 +202,7 @@ impl OpenedCore {
         ];
         if !is_volatile {
             let wal =
-                WalLoop { work: wal, inbox: wal_inbox, exits: exits(Box::new(|| {})), shutdown: shutdown.clone() };
+                WalLoop { work: wal, inbox: wal_inbox, outbox: outbox(Box::new(|| {})), shutdown: shutdown.clone() };
             threads.push(spawn(format!("wal-{id}"), shutdown.clone(), move || wal.run())?);
         }
         Ok(Core { inbox: to_consensus, to_wal, to_background, shutdown, ended, threads, stages })

@@ -22,7 +22,7 @@ const LOG_TARGET: &str = "raftkv_server::node::background::room";
 const SEGMENT_AFTER_FULL: Duration = Duration::from_secs(10);
 
 impl Background {
-    pub(super) fn on_write_interrupted(&mut self, now: Moment, error: &io::Error, exits: &mut impl EventSink) {
+    pub(super) fn on_write_interrupted(&mut self, now: Moment, error: &io::Error, outbox: &mut impl EventSink) {
         let shortage = self.shortage(error);
         if now >= self.silent_on_space_until {
             log::warn!(target: LOG_TARGET, "the log can't be written before there is room: {}; make room", shortage.what);
@@ -31,13 +31,13 @@ impl Background {
         self.snapshotter.end_rests(now);
         self.no_segments_until = now + SEGMENT_AFTER_FULL;
         self.write_shortage = Some((shortage, now + FULL_RETRY));
-        self.report_shortage(exits);
+        self.report_shortage(outbox);
     }
 
     /// Makes the next step of the segment if it is due. A failure does not end the node, because the disk may be full only
     /// for a while and the prepared segments have space. The thread repeats the attempt until it succeeds or the wal
     /// creates the segment itself. Meanwhile, the wal reports the free space to consensus.
-    pub(super) fn prepare(&mut self, now: Moment, exits: &mut impl EventSink) {
+    pub(super) fn prepare(&mut self, now: Moment, outbox: &mut impl EventSink) {
         let Some((mut job, _)) = self.segment.take_if(|(_, at)| *at <= now) else { return };
         if now < self.no_segments_until && !job.is_begun() {
             self.segment = Some((job, self.no_segments_until));
@@ -73,8 +73,8 @@ impl Background {
             }
             Ok(Some(segment)) => {
                 self.segment_shortage = None;
-                self.report_shortage(exits);
-                exits.to_wal(WalEvent::SegmentPrepared { segment });
+                self.report_shortage(outbox);
+                outbox.to_wal(WalEvent::SegmentPrepared { segment });
             }
             Err(error) => {
                 let shortage = self.shortage(&error);
@@ -88,9 +88,9 @@ impl Background {
                 }
                 self.snapshotter.end_rests(now);
                 self.segment_shortage = Some(shortage);
-                self.report_shortage(exits);
+                self.report_shortage(outbox);
                 self.segment = Some((job, now + FULL_RETRY));
-                exits.to_wal(WalEvent::NoSpace);
+                outbox.to_wal(WalEvent::NoSpace);
             }
         }
     }
@@ -108,18 +108,18 @@ impl Background {
 
     /// Lets a long history give way before the disk is full. After a failure, the last sample stays valid.
     /// Returns the new sample.
-    pub(super) fn report_free_space(&self, exits: &mut impl EventSink) -> Option<u64> {
+    pub(super) fn report_free_space(&self, outbox: &mut impl EventSink) -> Option<u64> {
         let bytes = self.disk.free_bytes().ok()?;
-        exits.to_consensus(ConsensusEvent::DiskFree(bytes));
+        outbox.to_consensus(ConsensusEvent::DiskFree(bytes));
         Some(bytes)
     }
 
-    pub(super) fn report_shortage(&mut self, exits: &mut impl EventSink) {
+    pub(super) fn report_shortage(&mut self, outbox: &mut impl EventSink) {
         let write = self.write_shortage.as_ref().map(|(shortage, _)| shortage);
         let shortage = write.or(self.segment_shortage.as_ref()).cloned();
         if shortage != self.shortage {
             self.shortage.clone_from(&shortage);
-            exits.to_consensus(ConsensusEvent::SpaceShortage(shortage));
+            outbox.to_consensus(ConsensusEvent::SpaceShortage(shortage));
         }
     }
 }

@@ -88,7 +88,7 @@ impl SnapshotInstaller {
 
     /// Tells consensus and the log how much of the install is done. To receive the data and to check it are two thirds of the
     /// bytes, and to load it is the last third.
-    fn report(&mut self, now: Moment, exits: &mut impl EventSink) {
+    fn report(&mut self, now: Moment, outbox: &mut impl EventSink) {
         let percent = match (&self.loading, &self.incoming) {
             (Some(loading), _) => 67 + share(loading.progress(), 33),
             (None, Some((_, incoming))) => share(incoming.progress(), 67),
@@ -96,7 +96,7 @@ impl SnapshotInstaller {
         };
         if percent != self.percent {
             self.percent = percent;
-            exits.to_consensus(ConsensusEvent::StateProgress { percent });
+            outbox.to_consensus(ConsensusEvent::StateProgress { percent });
         }
         if now >= self.said + REPORT_INTERVAL {
             self.said = now;
@@ -114,7 +114,7 @@ impl SnapshotInstaller {
         transfer: u64,
         part: &SnapshotPart,
         snapshots: &Snapshots,
-        exits: &mut impl EventSink,
+        outbox: &mut impl EventSink,
     ) -> Result<(), TaskFailure> {
         match self.try_store(transfer, part, snapshots) {
             Ok(()) => {}
@@ -129,11 +129,11 @@ impl SnapshotInstaller {
         if stored == part.data.len() as u64 {
             self.said = now; // the first part
         }
-        self.report(now, exits);
+        self.report(now, outbox);
         if is_complete {
             self.due_at = Some(now);
         }
-        exits.to_consensus(ConsensusEvent::FromDisk(DiskEvent::PartStored { transfer, stored, is_complete }));
+        outbox.to_consensus(ConsensusEvent::FromDisk(DiskEvent::PartStored { transfer, stored, is_complete }));
         Ok(())
     }
 
@@ -179,16 +179,16 @@ impl SnapshotInstaller {
     }
 
     /// Does the next part of the work, and plans the one after it.
-    pub fn step(&mut self, now: Moment, pace: Pace, exits: &mut impl EventSink) -> Result<(), TaskFailure> {
+    pub fn step(&mut self, now: Moment, pace: Pace, outbox: &mut impl EventSink) -> Result<(), TaskFailure> {
         let begun = instant();
-        self.report(now, exits);
+        self.report(now, outbox);
         if !self.old.is_empty() {
             self.returned_at = now + RETURN_DELAY;
         } else if now < self.returned_at && self.is_memory_tight() {
             self.due_at = Some(now + MEMORY_RETRY);
             return Ok(());
         }
-        self.due_at = self.advance(exits)?.then(|| now + pace.interval(step_time(begun), 1));
+        self.due_at = self.advance(outbox)?.then(|| now + pace.interval(step_time(begun), 1));
         Ok(())
     }
 
@@ -203,7 +203,7 @@ impl SnapshotInstaller {
     }
 
     /// Returns whether there is more to do.
-    fn advance(&mut self, exits: &mut impl EventSink) -> Result<bool, TaskFailure> {
+    fn advance(&mut self, outbox: &mut impl EventSink) -> Result<bool, TaskFailure> {
         if let Some(old) = self.old.front_mut() {
             if old.free_some(lowered!(FREED_NODES_MAX)) {
                 self.old.pop_front();
@@ -216,7 +216,7 @@ impl SnapshotInstaller {
                         .warnings(&state.store)
                         .iter()
                         .for_each(|warning| log::warn!(target: LOG_TARGET, "{warning}"));
-                    exits.to_consensus(ConsensusEvent::StateLoaded(state));
+                    outbox.to_consensus(ConsensusEvent::StateLoaded(state));
                 }
             }
         } else if let Some((transfer, mut incoming)) = self.incoming.take_if(|(_, incoming)| incoming.is_complete()) {
@@ -237,7 +237,7 @@ impl SnapshotInstaller {
                 incoming.keep();
                 self.checked.push((transfer, incoming));
             }
-            exits.to_consensus(ConsensusEvent::FromDisk(DiskEvent::SnapshotChecked { transfer, last, members }));
+            outbox.to_consensus(ConsensusEvent::FromDisk(DiskEvent::SnapshotChecked { transfer, last, members }));
             return Ok(false);
         } else {
             return Ok(false);

@@ -52,7 +52,7 @@ use raftkv_kv::Frozen;
 use raftkv_raft::{DiskEvent, Fetch, HistoryConflict, SnapshotPart, SnapshotRead};
 use raftkv_replica::jobs::{FrozenState, NodeRequest, ReclaimTask};
 use raftkv_threads::Inbox;
-use repairing::report_mended;
+use repairing::report_unrequested_repair;
 use report::Reporter;
 use scrubbing::Scrubber;
 use segment_pace::SegmentPace;
@@ -92,7 +92,7 @@ pub enum BackgroundEvent {
         entries: Vec<Entry>,
     },
     /// From the wal: a damaged batch needs fewer lost entries than before. The other entries may be in memory already.
-    MendGivenUp,
+    RetryRepair,
     /// From the wal: the full disk refused a write. The wal waits for [`WalEvent::WriteAgain`].
     WriteInterrupted {
         error: io::Error,
@@ -268,63 +268,63 @@ impl Background {
         &mut self,
         now: Moment,
         event: BackgroundEvent,
-        exits: &mut impl EventSink,
+        outbox: &mut impl EventSink,
     ) -> Result<(), TaskFailure> {
         match event {
             BackgroundEvent::PrepareSegment(job) => {
                 self.segment = Some((job, now));
-                self.prepare(now, exits);
+                self.prepare(now, outbox);
                 // The wal wants a segment each time it has begun another one. That is often enough for this check.
-                self.snapshotter.on_growth(exits);
-                self.report_free_space(exits);
+                self.snapshotter.on_growth(outbox);
+                self.report_free_space(outbox);
             }
-            BackgroundEvent::Fetch(fetch) => self.fetch(now, fetch, lowered!(FETCH_BYTES_MAX), exits),
-            BackgroundEvent::FetchForLearners(fetch) => self.send(now, WantedPart::Log(fetch), exits),
+            BackgroundEvent::Fetch(fetch) => self.fetch(now, fetch, lowered!(FETCH_BYTES_MAX), outbox),
+            BackgroundEvent::FetchForLearners(fetch) => self.send(now, WantedPart::Log(fetch), outbox),
             BackgroundEvent::RecordCluster { cluster } => self.record_cluster(now, cluster)?,
             BackgroundEvent::MarkConflict(conflict) => self.mark_conflict(now, conflict)?,
-            BackgroundEvent::Repair { entries } => self.repair(&entries, exits)?,
-            BackgroundEvent::MendGivenUp => {
-                report_mended(self.repairer.repair_given_up(), exits)?;
+            BackgroundEvent::Repair { entries } => self.repair(&entries, outbox)?,
+            BackgroundEvent::RetryRepair => {
+                report_unrequested_repair(self.repairer.repair_given_up(), outbox)?;
             }
-            BackgroundEvent::WriteInterrupted { error } => self.on_write_interrupted(now, &error, exits),
+            BackgroundEvent::WriteInterrupted { error } => self.on_write_interrupted(now, &error, outbox),
             BackgroundEvent::WriteResumed => {
                 self.write_shortage = None;
-                self.report_shortage(exits);
+                self.report_shortage(outbox);
             }
             BackgroundEvent::ClearMark => self.maybe_clear_mark()?,
             BackgroundEvent::Scrub => self.scrubber.begin_now(now),
-            BackgroundEvent::SnapshotWanted { at_least } => self.snapshotter.on_wanted(now, at_least, exits)?,
+            BackgroundEvent::SnapshotWanted { at_least } => self.snapshotter.on_wanted(now, at_least, outbox)?,
             BackgroundEvent::WriteSnapshot(state) => self.snapshotter.begin(now, *state),
             BackgroundEvent::SnapshotAwaited => self.snapshotter.limit_pause_factor(AWAITED_PAUSE_FACTOR),
             BackgroundEvent::HistoryTrimmed { applied, trimmed } => self.snapshotter.on_trimmed(applied, trimmed),
             BackgroundEvent::HistoryRefilled => self.snapshotter.on_history_refilled(),
-            BackgroundEvent::CopiesCostly => self.images.give_up_abandoned(now, exits),
+            BackgroundEvent::CopiesCostly => self.images.give_up_abandoned(now, outbox),
             BackgroundEvent::DropLog { last } => self.snapshotter.drop_before(now, last)?,
-            BackgroundEvent::Reclaim(task) => self.reclaim(task, exits)?,
+            BackgroundEvent::Reclaim(task) => self.reclaim(task, outbox)?,
             BackgroundEvent::ReceiverSpace { peer, space } => self.snapshotter.snapshots.on_receiver_space(peer, space),
-            BackgroundEvent::ReadSnapshot(wanted) => self.send(now, WantedPart::Snapshot(wanted), exits),
+            BackgroundEvent::ReadSnapshot(wanted) => self.send(now, WantedPart::Snapshot(wanted), outbox),
             BackgroundEvent::StorePart { transfer, part } => {
-                self.installer.store(now, transfer, &part, &self.snapshotter.snapshots, exits)?;
+                self.installer.store(now, transfer, &part, &self.snapshotter.snapshots, outbox)?;
             }
             BackgroundEvent::ForgetParts { transfer } => self.installer.forget(transfer),
             BackgroundEvent::FreeState(old) => self.installer.free(now, old),
             BackgroundEvent::Installed(snapshot) => {
-                if let Some(state) = self.snapshotter.on_installed(snapshot.last(), exits) {
+                if let Some(state) = self.snapshotter.on_installed(snapshot.last(), outbox) {
                     self.installer.free(now, state);
                 }
                 self.installer.on_installed(now, snapshot, &mut self.snapshotter.snapshots)?;
                 if self.installer.is_memory_tight() {
                     // An image keeps the old state.
-                    self.images.on_memory(true, exits);
+                    self.images.on_memory(true, outbox);
                 }
             }
             BackgroundEvent::StateIsWrong { right_until } => {
                 if let Some(state) = self.snapshotter.on_wrong_state(right_until)? {
                     self.installer.free(now, state);
                 }
-                self.images.on_wrong_state(right_until, exits);
+                self.images.on_wrong_state(right_until, outbox);
             }
-            BackgroundEvent::Request { number, request } => self.answer(now, number, request, exits)?,
+            BackgroundEvent::Request { number, request } => self.answer(now, number, request, outbox)?,
             BackgroundEvent::Stop => {}
         }
         self.plan_repair(now);
@@ -337,21 +337,21 @@ impl Background {
         now: Moment,
         number: u64,
         request: NodeRequest,
-        exits: &mut impl EventSink,
+        outbox: &mut impl EventSink,
     ) -> Result<(), TaskFailure> {
         let outcome = match request {
             NodeRequest::Image(start) => {
-                self.images.begin(now, number, *start, exits);
+                self.images.begin(now, number, *start, outbox);
                 return Ok(());
             }
             NodeRequest::ImageChunk { image, chunk } => {
-                return match self.images.on_request(now, number, (image, chunk), exits) {
+                return match self.images.on_request(now, number, (image, chunk), outbox) {
                     Some((index, revision)) => storage::note_backup(&*self.disk, index, revision),
                     None => Ok(()),
                 };
             }
             NodeRequest::Storage(known) => {
-                let mut stored = storage::describe(now, *known, &*self.disk, &mut self.snapshotter, exits)?;
+                let mut stored = storage::describe(now, *known, &*self.disk, &mut self.snapshotter, outbox)?;
                 stored.progress.backup = self.images.percent(now);
                 storage::include_directory_format(&mut stored, &self.data_dir);
                 Outcome::Storage(Box::new(stored))
@@ -365,7 +365,7 @@ impl Background {
             }
             NodeRequest::Report => Outcome::Report(Box::new(self.reporter.report(&self.data_dir, now))),
         };
-        exits.to_consensus(ConsensusEvent::Answered { request: number, result: Ok(outcome) });
+        outbox.to_consensus(ConsensusEvent::Answered { request: number, result: Ok(outcome) });
         Ok(())
     }
 
@@ -395,9 +395,9 @@ impl Background {
     }
 
     /// Does all work whose time has come: repeated attempts, and the next step of each job.
-    pub fn on_time(&mut self, now: Moment, exits: &mut impl EventSink) -> Result<(), TaskFailure> {
+    pub fn on_time(&mut self, now: Moment, outbox: &mut impl EventSink) -> Result<(), TaskFailure> {
         self.snapshotter.snapshots.obsolete.check_space_for_spares();
-        self.prepare(now, exits);
+        self.prepare(now, outbox);
         if let Some((conflict, _)) = self.unmarked.take_if(|(_, at)| *at <= now) {
             self.mark_conflict(now, conflict)?;
         }
@@ -406,17 +406,17 @@ impl Background {
         }
         if let Some((_, at)) = self.write_shortage.as_mut().filter(|(_, at)| *at <= now) {
             *at = now + FULL_RETRY;
-            exits.to_wal(WalEvent::WriteAgain);
+            outbox.to_wal(WalEvent::WriteAgain);
         }
         if self.repairs_at.take_if(|at| *at <= now).is_some() {
-            report_mended(self.repairer.go_on(), exits)?;
+            report_unrequested_repair(self.repairer.resume(), outbox)?;
         }
         if self.scrubber.due_at().is_some_and(|at| at <= now) {
-            self.scrubber.step(now, &self.reader, &mut self.repairer, &mut self.snapshotter, exits)?;
+            self.scrubber.step(now, &self.reader, &mut self.repairer, &mut self.snapshotter, outbox)?;
         }
         if self.snapshotter.due_at().is_some_and(|at| at <= now) {
             let writing_since = self.snapshotter.writing_since();
-            self.snapshotter.step(now, exits)?;
+            self.snapshotter.step(now, outbox)?;
             if let Some((slow_log, since)) = self.slow_log.as_ref().zip(writing_since) {
                 slow_log.on_snapshot_step(since);
             }
@@ -427,43 +427,43 @@ impl Background {
         if self.sender.due_at().is_some()
             && let Some((wanted, bytes_max)) = self.sender.take_due(now, self.snapshotter.snapshots.log_bytes_written())
         {
-            self.read_part(now, wanted, bytes_max, exits);
+            self.read_part(now, wanted, bytes_max, outbox);
         }
         if self.installer.due_at().is_some_and(|at| at <= now) {
-            self.installer.step(now, self.pace, exits)?;
+            self.installer.step(now, self.pace, outbox)?;
         }
         if self.memory.due_at().is_some_and(|at| at <= now) {
-            let disk_free_bytes = self.report_free_space(exits);
-            self.memory.step(now, disk_free_bytes, exits);
-            self.images.on_memory(self.memory.is_short(), exits);
+            let disk_free_bytes = self.report_free_space(outbox);
+            self.memory.step(now, disk_free_bytes, outbox);
+            self.images.on_memory(self.memory.is_short(), outbox);
             if self.memory.is_tight() {
                 self.snapshotter.limit_pause_factor(0);
             }
         }
         if self.images.due_at().is_some_and(|at| at <= now) {
-            self.images.step(now, self.pace, self.snapshotter.snapshots.log_bytes_written(), exits);
+            self.images.step(now, self.pace, self.snapshotter.snapshots.log_bytes_written(), outbox);
         }
         self.free_images(now);
         self.plan_repair(now);
-        self.snapshotter.report_writing(exits);
+        self.snapshotter.report_writing(outbox);
         Ok(())
     }
 
-    fn send(&mut self, now: Moment, wanted: WantedPart, exits: &mut impl EventSink) {
+    fn send(&mut self, now: Moment, wanted: WantedPart, outbox: &mut impl EventSink) {
         match self.pace {
-            Pace::AtOnce => self.read_part(now, wanted, u64::MAX, exits),
+            Pace::AtOnce => self.read_part(now, wanted, u64::MAX, outbox),
             Pace::WithRests => self.sender.ask(wanted),
         }
     }
 
-    fn read_part(&mut self, now: Moment, wanted: WantedPart, bytes_max: u64, exits: &mut impl EventSink) {
+    fn read_part(&mut self, now: Moment, wanted: WantedPart, bytes_max: u64, outbox: &mut impl EventSink) {
         match wanted {
-            WantedPart::Snapshot(read) => self.snapshotter.read(&read, bytes_max, exits),
-            WantedPart::Log(fetch) => self.fetch(now, fetch, lowered!(FETCH_BYTES_MAX).min(bytes_max as usize), exits),
+            WantedPart::Snapshot(read) => self.snapshotter.read(&read, bytes_max, outbox),
+            WantedPart::Log(fetch) => self.fetch(now, fetch, lowered!(FETCH_BYTES_MAX).min(bytes_max as usize), outbox),
         }
     }
 
-    fn fetch(&mut self, now: Moment, Fetch { lo, hi }: Fetch, bytes_max: usize, exits: &mut impl EventSink) {
+    fn fetch(&mut self, now: Moment, Fetch { lo, hi }: Fetch, bytes_max: usize, outbox: &mut impl EventSink) {
         let entries = self.reader.read(lo, hi, bytes_max).unwrap_or_else(|error| {
             // Consensus repeats the request with each tick.
             if now >= self.silent_until {
@@ -475,14 +475,14 @@ impl Background {
             }
             Vec::new()
         });
-        exits.to_consensus(ConsensusEvent::FromDisk(DiskEvent::Fetched { lo, entries }));
+        outbox.to_consensus(ConsensusEvent::FromDisk(DiskEvent::Fetched { lo, entries }));
     }
 }
 
 pub struct BackgroundLoop {
     pub background: Background,
     pub inbox: Inbox<BackgroundEvent>,
-    pub exits: Channels,
+    pub outbox: Channels,
     pub shutdown: ShutdownHandle,
 }
 
@@ -493,11 +493,11 @@ impl BackgroundLoop {
             let now = raftkv_clock::now();
             let done = match event {
                 Some(BackgroundEvent::Stop) => return,
-                Some(event) => self.background.on_event(now, event, &mut self.exits),
+                Some(event) => self.background.on_event(now, event, &mut self.outbox),
                 None => Ok(()),
             };
             // Events must not keep the thread from the work that is due.
-            if let Err(failure) = done.and_then(|()| self.background.on_time(now, &mut self.exits)) {
+            if let Err(failure) = done.and_then(|()| self.background.on_time(now, &mut self.outbox)) {
                 return self.shutdown.end(failure.into());
             }
         }

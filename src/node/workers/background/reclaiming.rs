@@ -15,20 +15,20 @@ use crate::event_sink::EventSink;
 use crate::wal::WalEvent;
 
 impl Background {
-    pub(super) fn reclaim(&mut self, task: ReclaimTask, exits: &mut impl EventSink) -> Result<(), TaskFailure> {
+    pub(super) fn reclaim(&mut self, task: ReclaimTask, outbox: &mut impl EventSink) -> Result<(), TaskFailure> {
         match task {
             ReclaimTask::Measure { oldest, history_bytes } => {
                 let usage = self.measure(oldest).map_err(|error| error.to_string());
                 if let Ok(usage) = &usage {
                     self.judge_space_for_history(usage, history_bytes);
                 }
-                exits.to_consensus(ConsensusEvent::Reclaim(ReclaimEvent::Measured(usage.map(Box::new))));
+                outbox.to_consensus(ConsensusEvent::Reclaim(ReclaimEvent::Measured(usage.map(Box::new))));
             }
             ReclaimTask::Reserve { free_bytes } => self.snapshotter.reserve(free_bytes),
             ReclaimTask::RemoveSegment => {
                 // After an error, the next measurement still shows the segment.
                 if let Ok(Some(sequence)) = self.snapshotter.snapshots.last_prepared_segment() {
-                    exits.to_wal(WalEvent::RemovePrepared { sequence });
+                    outbox.to_wal(WalEvent::RemovePrepared { sequence });
                 }
             }
             ReclaimTask::RemoveHistory => self.snapshotter.remove_history()?,

@@ -21,7 +21,7 @@ impl Background {
         }
     }
 
-    pub(super) fn repair(&mut self, entries: &[Entry], exits: &mut impl EventSink) -> Result<(), TaskFailure> {
+    pub(super) fn repair(&mut self, entries: &[Entry], outbox: &mut impl EventSink) -> Result<(), TaskFailure> {
         let (mut done, mut refused) = (Vec::new(), Vec::new());
         for entry in entries {
             let offered = self.repairer.offer(entry);
@@ -33,7 +33,7 @@ impl Background {
                 Offered::Repaired(repaired) => done.extend(repaired),
             }
         }
-        report_repaired(done, refused, exits);
+        report_repaired(done, refused, outbox);
         Ok(())
     }
 
@@ -51,17 +51,20 @@ fn unrepaired(error: io::Error) -> TaskFailure {
 }
 
 /// Reports the result of a repair that consensus did not ask for.
-pub(super) fn report_mended(done: io::Result<Vec<LogIndex>>, exits: &mut impl EventSink) -> Result<(), TaskFailure> {
+pub(super) fn report_unrequested_repair(
+    done: io::Result<Vec<LogIndex>>,
+    outbox: &mut impl EventSink,
+) -> Result<(), TaskFailure> {
     let done = done.map_err(unrepaired)?;
     if !done.is_empty() {
-        report_repaired(done, Vec::new(), exits);
+        report_repaired(done, Vec::new(), outbox);
     }
     Ok(())
 }
 
-fn report_repaired(done: Vec<LogIndex>, refused: Vec<LogIndex>, exits: &mut impl EventSink) {
+fn report_repaired(done: Vec<LogIndex>, refused: Vec<LogIndex>, outbox: &mut impl EventSink) {
     if !done.is_empty() {
         log::info!(target: LOG_TARGET, "restored on the disk: {}", counted(done.len() as u64, "lost log entry", "lost log entries"));
     }
-    exits.to_consensus(ConsensusEvent::FromDisk(DiskEvent::Repaired { done, refused }));
+    outbox.to_consensus(ConsensusEvent::FromDisk(DiskEvent::Repaired { done, refused }));
 }

@@ -129,7 +129,7 @@ impl Scrubber {
         reader: &LogReader,
         repairer: &mut Repairer,
         snapshotter: &mut Snapshotter,
-        exits: &mut impl EventSink,
+        outbox: &mut impl EventSink,
     ) -> Result<(), TaskFailure> {
         let is_urgent = std::mem::take(&mut self.is_urgent);
         let pass = self.pass.get_or_insert_with(|| ScrubPass {
@@ -145,7 +145,7 @@ impl Scrubber {
         let step = pass.step(repairer, snapshotter).map_err(|error| Task::Scrub.failed(error))?;
         if step.slots_are_damaged {
             log::warn!(target: LOG_TARGET, "a slot of the term file is damaged; the node writes it again");
-            exits.to_wal(WalEvent::RewriteSlots);
+            outbox.to_wal(WalEvent::RewriteSlots);
         }
         if let Some(why) = step.full_disk_error {
             self.postpone(now, &why);
@@ -170,14 +170,14 @@ impl Scrubber {
         }
         if !is_of_log && !step.damaged.is_empty() {
             // Consensus must know this problem before the end of the pass, because the client then asks for problems.
-            snapshotter.replace_damaged(now, exits)?;
+            snapshotter.replace_damaged(now, outbox)?;
         }
         let beyond_repair = self.beyond_repair.clone();
-        exits.to_consensus(ConsensusEvent::Scrubbed { status: self.status, beyond_repair });
+        outbox.to_consensus(ConsensusEvent::Scrubbed { status: self.status, beyond_repair });
         self.due_at = self.next(now, &step);
         // A damaged snapshot makes no log entry suspect.
         if is_of_log && !step.damaged.is_empty() {
-            exits.to_consensus(ConsensusEvent::FromDisk(DiskEvent::Damaged { missing: step.missing }));
+            outbox.to_consensus(ConsensusEvent::FromDisk(DiskEvent::Damaged { missing: step.missing }));
         }
         Ok(())
     }

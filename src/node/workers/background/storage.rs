@@ -26,9 +26,9 @@ pub fn describe(
     mut stored: StoredData,
     disk: &dyn Disk,
     snapshotter: &mut Snapshotter,
-    exits: &mut impl EventSink,
+    outbox: &mut impl EventSink,
 ) -> Result<StoredData, TaskFailure> {
-    let newest = newest(now, snapshotter, exits)?;
+    let newest = newest(now, snapshotter, outbox)?;
     let taken_ms = snapshotter.snapshots.newest_written_at().map_or(0, unix_ms);
     let snapshot = newest.map(|(about, bytes)| {
         let mut snapshot = StoredSnapshot::default();
@@ -61,7 +61,7 @@ pub fn include_directory_format(stored: &mut StoredData, data_dir: &DataDir) {
 fn newest(
     now: Moment,
     snapshotter: &mut Snapshotter,
-    exits: &mut impl EventSink,
+    outbox: &mut impl EventSink,
 ) -> Result<Option<(SnapshotAbout, u64)>, TaskFailure> {
     if snapshotter.snapshots.newest().is_none() {
         return Ok(None);
@@ -69,7 +69,7 @@ fn newest(
     match snapshotter.snapshots.describe_newest() {
         Ok(described) => Ok(Some(described)),
         Err(OpenError::Io(error)) if error.kind() != ErrorKind::NotFound => Ok(None),
-        Err(_) => snapshotter.newest(now, LogIndex::ZERO, exits),
+        Err(_) => snapshotter.newest(now, LogIndex::ZERO, outbox),
     }
 }
 

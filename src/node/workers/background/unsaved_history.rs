@@ -55,10 +55,10 @@ impl UnsavedHistory {
     }
 
     /// Tells consensus about each change.
-    pub fn report(&mut self, exits: &mut impl EventSink) {
+    pub fn report(&mut self, outbox: &mut impl EventSink) {
         let is_unsaved = self.state != HistoryState::Saved;
         if std::mem::replace(&mut self.is_told, is_unsaved) != is_unsaved {
-            exits.to_consensus(ConsensusEvent::Reclaim(ReclaimEvent::HistoryUnsaved(is_unsaved)));
+            outbox.to_consensus(ConsensusEvent::Reclaim(ReclaimEvent::HistoryUnsaved(is_unsaved)));
         }
     }
 }

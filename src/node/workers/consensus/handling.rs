@@ -57,7 +57,7 @@ impl Consensus {
     /// Takes an event of the net thread that is no request of a client.
     fn on_peer(&mut self, now: Moment, event: FromNet) {
         self.operator_log.on_net(now, &event, &self.replica);
-        self.peer_credit.give_back(event.credit_bytes());
+        self.peer_credit.release(event.credit_bytes());
         if let Some((detector, tracer)) = &mut self.observers {
             detector.on_peer(now, &event, &mut self.effects.net);
             if tracer.is_busy() || matches!(event, FromNet::Told { .. }) {

@@ -10,17 +10,17 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `events`, `handling`, `passing_on` | the events of a turn; their way to the replica; the effects' way to the other threads |
+//! | `events`, `handling`, `dispatching` | the events of a turn; their way to the replica; the effects' way to the other threads |
 //! | `thread` | the loop that waits for the inbox, and runs the turns |
 //! | `timer` | when a turn includes a tick, and how long the thread may sleep |
 //! | `compression` | the pace at which the thread compresses the history |
 //! | `incidents`, `tracer` | the evidence about slow requests; the steps of traced requests |
 
 mod compression;
+mod dispatching;
 mod events;
 mod handling;
 mod incidents;
-mod passing_on;
 mod thread;
 mod timer;
 mod tracer;
@@ -190,7 +190,7 @@ impl Consensus {
         &mut self,
         clock: impl Fn() -> Moment,
         events: impl Iterator<Item = ConsensusEvent>,
-        exits: &mut impl EventSink,
+        outbox: &mut impl EventSink,
     ) -> AfterTurn {
         #[cfg(feature = "mutants")]
         let clock = clock_read_early(clock);
@@ -216,13 +216,13 @@ impl Consensus {
         }
         if self.is_ready_to_stop(now) {
             self.replica.give_up(&mut self.effects);
-            self.pass_on(exits);
+            self.dispatch_effects(outbox);
             return AfterTurn::End(End::Stopped);
         }
-        self.pass_on(exits);
+        self.dispatch_effects(outbox);
         // No answer waits for the steps below.
         if kind == TurnKind::Tick {
-            self.report_trim(exits);
+            self.report_trim(outbox);
         }
         self.compress_history(now, kind);
         AfterTurn::Another

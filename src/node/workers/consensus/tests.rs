@@ -209,7 +209,7 @@ fn a_leader_paces_no_read_of_the_log_that_a_voter_or_a_repair_may_need() {
         let mut consensus = Consensus::new(rig.replica, PeerCredit::default(), Duration::from_secs(60), rig.now);
         consensus.effects.raft.fetches.push(Fetch { lo: LogIndex(lo), hi: LogIndex(hi) });
         let mut sent = Sent::default();
-        consensus.pass_on(&mut sent);
+        consensus.dispatch_effects(&mut sent);
         matches!(sent.background[..], [BackgroundEvent::FetchForLearners(_)])
     };
     assert!(is_paced(&[2, 3, 4, 5], 1, 2));

@@ -10,7 +10,7 @@ use crate::event_sink::Channels;
 pub struct ConsensusLoop {
     pub consensus: Consensus,
     pub inbox: Inbox<ConsensusEvent>,
-    pub exits: Channels,
+    pub outbox: Channels,
     pub shutdown: ShutdownHandle,
 }
 
@@ -22,7 +22,7 @@ impl ConsensusLoop {
             if self.wait().is_err() {
                 return; // all senders are gone, because the node is being dropped
             }
-            match self.consensus.turn(raftkv_clock::now, self.inbox.drain(), &mut self.exits) {
+            match self.consensus.turn(raftkv_clock::now, self.inbox.drain(), &mut self.outbox) {
                 AfterTurn::Another => {}
                 AfterTurn::Abandoned => return,
                 AfterTurn::End(end) => return self.shutdown.end(end),

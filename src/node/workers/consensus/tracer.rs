@@ -128,7 +128,7 @@ impl Tracer {
         for trace in &mut self.open {
             if matches!(trace.step, TraceStep::Appended { index, .. } if index <= committed) {
                 trace.timeline.majority_by = Some(node);
-                trace.go_on(TraceStep::Committed, now);
+                trace.begin_step(TraceStep::Committed, now);
             }
         }
     }
@@ -139,9 +139,9 @@ impl Tracer {
         let done = if done == Moment::ZERO { self.stages.now() } else { done };
         for mut trace in std::mem::take(&mut self.open) {
             if effects.net.iter().any(|event| trace.request.gets(event)) {
-                trace.go_on(TraceStep::Taken, done);
+                trace.begin_step(TraceStep::Taken, done);
                 trace.timeline.took = done.since(trace.arrived);
-                self.pass_on(trace, &mut effects.net);
+                self.send_timeline(trace, &mut effects.net);
             } else if now.since(trace.arrived) < TRACE_AGE_MAX {
                 trace.follow(now, replica, effects);
                 self.open.push(trace);
@@ -149,7 +149,7 @@ impl Tracer {
         }
     }
 
-    fn pass_on(&self, OpenTrace { request, mut timeline, .. }: OpenTrace, net: &mut Vec<ToNet>) {
+    fn send_timeline(&self, OpenTrace { request, mut timeline, .. }: OpenTrace, net: &mut Vec<ToNet>) {
         timeline.spans.sort_by_key(|span| (span.start, std::cmp::Reverse(span.took)));
         timeline.spans.truncate(SPANS_MAX);
         match request {
@@ -188,7 +188,7 @@ impl OpenTrace {
     }
 
     /// Ends the span of the present step. The step after the answer is [`TraceStep::Taken`].
-    fn go_on(&mut self, next: TraceStep, now: Moment) {
+    fn begin_step(&mut self, next: TraceStep, now: Moment) {
         let is_answered = matches!(next, TraceStep::Taken);
         let since = std::mem::replace(&mut self.since, now);
         match std::mem::replace(&mut self.step, next) {
@@ -241,7 +241,7 @@ impl OpenTrace {
         match replica.locate(|recipient| self.request.is(recipient)) {
             Some(RequestLocation::Forwarded { to, id }) if forwarded_as != Some(id) => {
                 effects.net.insert(0, ToNet::Tell { to: Some(to), note: PeerNote::Trace { id } });
-                self.go_on(TraceStep::Forwarded { to, id, at_leader: None }, now);
+                self.begin_step(TraceStep::Forwarded { to, id, at_leader: None }, now);
             }
             Some(RequestLocation::InEntry { index, writes }) => {
                 let found = effects.raft.persists.iter().find_map(|persist| {
@@ -251,7 +251,7 @@ impl OpenTrace {
                         .find(|entry| entry.index == index)
                         .map(|entry| (persist.seq, entry.data.len()))
                 });
-                self.go_on(TraceStep::Appended { index, persist: found.map(|(seq, _)| seq) }, now);
+                self.begin_step(TraceStep::Appended { index, persist: found.map(|(seq, _)| seq) }, now);
                 self.timeline.batch = found.map(|(_, bytes)| Batch::new(writes as u64, bytes as u64));
             }
             Some(RequestLocation::Forwarded { .. }) | None => {}

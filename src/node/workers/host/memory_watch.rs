@@ -87,9 +87,9 @@ impl MemoryWatch {
     }
 
     /// The caller samples the disk at the same times, so its free space affects the next interval.
-    pub fn step(&mut self, now: Moment, disk_free_bytes: Option<u64>, exits: &mut impl EventSink) {
+    pub fn step(&mut self, now: Moment, disk_free_bytes: Option<u64>, outbox: &mut impl EventSink) {
         self.due_at = now + MEMORY_CHECK_INTERVAL;
-        self.report_limits(now, exits);
+        self.report_limits(now, outbox);
         // Purges at each sample cost a flood of large values a third more processor time, so they wait until the memory is tight.
         if self.is_short() || (self.is_scarce && self.is_tight()) || now >= self.purge_at {
             self.purge_at = now + PURGE_INTERVAL;
@@ -105,22 +105,22 @@ impl MemoryWatch {
         self.is_scarce = now < self.calm_at && limit.saturating_sub(resident) < SCARCE_HEADROOM_BYTES.min(limit / 2);
         if self.is_scarce {
             self.due_at = now + scarce_check_interval(memory);
-            exits.to_memory_watchdog(HeadroomReport::Scarce(memory));
+            outbox.to_memory_watchdog(HeadroomReport::Scarce(memory));
         } else if was_scarce {
-            exits.to_memory_watchdog(HeadroomReport::Calm);
+            outbox.to_memory_watchdog(HeadroomReport::Calm);
         }
         let usable_bytes = self.told_limits.map_or(limit, |limits| limits.usable_bytes);
         if disk_free_bytes.unwrap_or(0).min(usable_bytes.saturating_sub(resident)) >= AMPLE_HEADROOM_BYTES {
             self.due_at = now + AMPLE_CHECK_INTERVAL;
         }
-        exits.to_consensus(ConsensusEvent::Memory(memory));
+        outbox.to_consensus(ConsensusEvent::Memory(memory));
     }
 
-    fn report_limits(&mut self, now: Moment, exits: &mut impl EventSink) {
+    fn report_limits(&mut self, now: Moment, outbox: &mut impl EventSink) {
         let Some(budget) = &self.budget else { return };
         // The memory may have risen since the load at the start. Consensus must see that rise, to refill the history.
         if let Some(limits) = budget.of_load().filter(|_| self.told_limits.is_none()) {
-            exits.to_consensus(ConsensusEvent::MemoryLimits(limits));
+            outbox.to_consensus(ConsensusEvent::MemoryLimits(limits));
         }
         let current = budget.gauge().current(now);
         let Some(limits) = current.filter(|limits| self.told_limits != Some(*limits)) else { return };
@@ -130,7 +130,7 @@ impl MemoryWatch {
         }
         self.limit = Some(limits.memory_bytes);
         self.told_limits = Some(limits);
-        exits.to_consensus(ConsensusEvent::MemoryLimits(limits));
+        outbox.to_consensus(ConsensusEvent::MemoryLimits(limits));
     }
 }
 

@@ -140,7 +140,7 @@ fn waits_for_founders(replica: &Replica) -> bool {
 
 /// An election after a loss of data is a warning, because acknowledged writes may be lost.
 fn level_of(change: &RoleChange, replica: &Replica) -> Level {
-    let is_past_a_loss = change.role == Role::Leader && !replica.elected_past().is_empty();
+    let is_past_a_loss = change.role == Role::Leader && !replica.suspect_electors().is_empty();
     if is_past_a_loss { Level::Warn } else { Level::Info }
 }
 

@@ -10,7 +10,7 @@ use super::key_args::{RuleKeyArgs, permission};
 use super::{another_answer, fail, misused, name_of, query, report_in, send, show, user};
 use crate::Exit;
 use crate::arguments::client::ServerArgs;
-use crate::output::complain;
+use crate::output::print_error;
 use raftkv_args::login;
 
 /// Turns authentication on or off, and explains a user's rights
@@ -83,7 +83,7 @@ fn enable(server: &ServerArgs) -> Exit {
     };
     let exit = set_mode(server, AccessMode::On);
     if exit == Exit::Done && root.is_some_and(|root| !root.has_password && root.tokens.is_empty()) {
-        complain(
+        print_error(
             "warning: root has no password and no token, so only a certificate with the name root can act as root",
         );
     }

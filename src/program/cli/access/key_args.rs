@@ -7,7 +7,7 @@ use clap::{ArgGroup, Args};
 use raftkv_api::KeyRange;
 use raftkv_api::access::Permission;
 
-use crate::output::complain;
+use crate::output::print_error;
 
 #[derive(Args, Debug)]
 #[command(group = ArgGroup::new("keys").required(true).multiple(true).args(["key", "prefix", "from", "before", "all"]))]
@@ -34,7 +34,7 @@ impl RuleKeyArgs {
     pub fn warn_about_wildcard(&self) {
         let RuleKeyArgs { key, prefix, from, before, .. } = self;
         if [key, prefix, from, before].into_iter().flatten().any(|word| word.as_encoded_bytes().contains(&b'*')) {
-            complain(
+            print_error(
                 "warning: * is no wildcard in a rule, and matches only itself; use --prefix without the *, or --all",
             );
         }

@@ -27,7 +27,7 @@ use serde_json::{Value, json};
 
 use crate::Exit;
 use crate::arguments::client::ServerArgs;
-use crate::output::{self, complain, emit, emit_json};
+use crate::output::{self, emit, emit_json, print_error};
 
 /// Returns the routine's report, if it has one. A refused change or query is an error.
 fn send(server: &ServerArgs, instruction: Instruction) -> Result<Option<AccessReport>, Error> {
@@ -97,7 +97,7 @@ fn fail(server: &ServerArgs, error: &Error) -> Exit {
 }
 
 fn misused(why: &str) -> Exit {
-    complain(why);
+    print_error(why);
     Exit::Usage
 }
 

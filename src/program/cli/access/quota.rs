@@ -17,7 +17,7 @@ use crate::Exit;
 use crate::arguments::client::{ServerArgs, number_within};
 use crate::arguments::pasted::warn_about_pattern;
 use crate::arguments::units::Unit;
-use crate::output::complain;
+use crate::output::print_error;
 use crate::output::readable::{self, Style};
 use crate::output::table::{aligned, or_dash};
 use raftkv_args::invisible::Invisible;
@@ -127,7 +127,7 @@ fn set(target: &OneQuotaArgs, quota: Quota) -> Result<Exit, Error> {
     let Some(QuotaInfo { quota: old, used, .. }) = found else { return Ok(done(&target.server)) };
     warn_if_exceeded(quota, used);
     let warn = |bound: String, option: String| {
-        complain(&format!(
+        print_error(&format!(
             "warning: quota set replaces both bounds, so it has removed the bound of {bound}; to get it back, run raftkv \
              quota change {} {option}",
             target.prefix_word()
@@ -146,13 +146,13 @@ fn set(target: &OneQuotaArgs, quota: Quota) -> Result<Exit, Error> {
 fn warn_about_prefix(prefix: &[u8]) {
     warn_about_pattern(prefix);
     if let Some(invisible) = str::from_utf8(prefix).ok().and_then(Invisible::in_text) {
-        complain(&format!("warning: {}", invisible.with_column("the prefix")));
+        print_error(&format!("warning: {}", invisible.with_column("the prefix")));
     }
 }
 
 fn warn_if_exceeded(quota: Quota, used: Quota) {
     if quota.used_ratio(used) > 1.0 {
-        complain(&format!(
+        print_error(&format!(
             "warning: the prefix holds {} and {}, which exceeds the new quota; writes that add to the excess fail from now on",
             counted(used.keys, "key", "keys"),
             readable::size(used.bytes)
@@ -175,7 +175,7 @@ fn change_bounds(args: &ChangeArgs) -> Result<Exit, Error> {
     }
     let was_alone = count_changes(&mut client).is_ok_and(|changes| changes == changes_before + 1);
     if !was_alone {
-        complain(
+        print_error(
             "warning: the quota is changed, but somebody may have changed users, roles or quotas at the same moment. If \
              that was this quota, one of the two changes may be lost; check raftkv quota list",
         );

@@ -13,7 +13,7 @@ use super::user::ends_with_separator;
 use super::{another_answer, change, fail, query, show, word_text};
 use crate::Exit;
 use crate::arguments::client::ServerArgs;
-use crate::output::complain;
+use crate::output::print_error;
 
 /// Confines the clients of Redis to a prefix
 #[derive(Args, Debug)]
@@ -46,7 +46,7 @@ enum RedisCommand {
 pub fn run(RedisArgs { command: RedisCommand::Prefix { prefix, remove, server } }: RedisArgs) -> Exit {
     if let Some(prefix) = prefix.as_ref().map(bytes_of).or(remove.then(Bytes::new)) {
         if !ends_with_separator(&prefix) && !prefix.is_empty() {
-            complain(
+            print_error(
                 "warning: the prefix ends with no separator, so it includes each key that begins in the same way; end it with /",
             );
         }

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::Exit;
 use crate::arguments::client::ServerArgs;
-use crate::output::complain;
+use crate::output::print_error;
 use crate::output::table::aligned;
 
 /// Adds, shows, changes and removes roles, which grant rights on keys
@@ -115,7 +115,7 @@ fn grant(OneRoleArgs { name, server }: &OneRoleArgs, rule: Rule) -> Result<Exit,
         && rule.permission != old.permission
     {
         let lost = if rule.permission.reads() { Permission::Write } else { Permission::Read };
-        complain(&format!(
+        print_error(&format!(
             "warning: the new rule replaces the rule {} on {}, so the role has lost its right {}; for both rights, grant \
              readwrite",
             old.permission.as_str(),

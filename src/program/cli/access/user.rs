@@ -21,7 +21,7 @@ use super::{
 use crate::Exit;
 use crate::arguments::client::{ServerArgs, number_within};
 use crate::output::table::aligned;
-use crate::output::{self, complain};
+use crate::output::{self, print_error};
 
 /// The built-in role that a user with a home gets by default.
 const HOME_ROLE: &str = "home";
@@ -208,10 +208,10 @@ fn review_home(server: &ServerArgs, name: String) {
 /// A home and the role home are of use only together.
 fn warn_about_home_role(home: &[u8], roles: &[String]) {
     match (home.is_empty(), roles.iter().any(|role| role == HOME_ROLE)) {
-        (true, true) => complain(
+        (true, true) => print_error(
             "warning: the role home grants nothing to a user without a home; set one with raftkv user set USER --home PREFIX",
         ),
-        (false, false) => complain(
+        (false, false) => print_error(
             "warning: a home grants nothing without the role home, so the user has only the keys that its other roles grant \
              there; for all of them, run raftkv user grant USER home",
         ),
@@ -222,7 +222,7 @@ fn warn_about_home_role(home: &[u8], roles: &[String]) {
 /// No sentence quotes the name, because it may hold a password.
 fn warn_about_name(name: &str) {
     if name.contains(':') {
-        complain(
+        print_error(
             "warning: the whole argument is the name, also after its ':'; HTTP's Basic and etcdctl --user end a name at the \
              colon, so they can't log in as this user",
         );
@@ -236,7 +236,7 @@ fn home_of(home: Option<&OsString>) -> Result<Option<Bytes>, String> {
     }
     let home = home.map(bytes_of);
     if let Some(home) = home.as_ref().filter(|home| !ends_with_separator(home)) {
-        complain(&format!(
+        print_error(&format!(
             "warning: the home {} ends with no separator, so it includes each home whose name begins in the same way; end it with /",
             word_text(home)
         ));
@@ -263,7 +263,7 @@ fn add(AddArgs { user, mut roles, home, rate, if_absent, password }: AddArgs) ->
     }
     Ok(match user.server.client().call(&Instruction::from(addition).into()).and_then(report_in) {
         Ok(Some(AccessReport::Refused(AccessRefusal::UserExists))) => {
-            complain("this user exists already, and stays as it is");
+            print_error("this user exists already, and stays as it is");
             done(&user.server)
         }
         Ok(Some(AccessReport::Refused(refusal))) => fail(&user.server, &refused(refusal.to_string())),
@@ -299,7 +299,7 @@ fn add_token(TokenArgs { user, label }: TokenArgs) -> Exit {
     }
     let exit = show(&server, &object, &format!("{token}\n"));
     if exit != Exit::Done {
-        complain("the token is lost; remove it with raftkv user token remove, and add another one");
+        print_error("the token is lost; remove it with raftkv user token remove, and add another one");
     }
     exit
 }

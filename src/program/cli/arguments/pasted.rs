@@ -5,7 +5,7 @@ use std::ffi::OsString;
 
 use clap::{Arg, ArgMatches, Command};
 
-use crate::output::complain;
+use crate::output::print_error;
 use raftkv_args::invisible::Invisible;
 
 /// Scripts put any bytes into these arguments on purpose.
@@ -63,7 +63,7 @@ pub fn warn(command: &Command, matches: &ArgMatches, typed: &[OsString]) {
         let values = matches.try_get_raw(argument.get_id().as_str()).ok().flatten().into_iter().flatten();
         if let Some(invisible) = values.filter_map(|value| value.to_str()).filter(is_typed).find_map(Invisible::in_text)
         {
-            complain(&format!("warning: {}", invisible.with_column(&format!("the value of {argument}"))));
+            print_error(&format!("warning: {}", invisible.with_column(&format!("the value of {argument}"))));
         }
     }
     for (position, text) in typed.iter().enumerate().filter_map(|(position, word)| Some((position, word.to_str()?))) {
@@ -74,7 +74,7 @@ pub fn warn(command: &Command, matches: &ArgMatches, typed: &[OsString]) {
             mistake = about_line_end(text, &subject);
         }
         if let Some(mistake) = mistake {
-            complain(&format!("warning: {mistake}"));
+            print_error(&format!("warning: {mistake}"));
         }
     }
 }
@@ -90,7 +90,9 @@ fn about_option_with_dash(text: &str, command: &Command, subject: &str) -> Optio
 /// For a prefix that has matched no key, or that is meant for future keys.
 pub fn warn_about_pattern(prefix: &[u8]) {
     if prefix.ends_with(b"*") {
-        complain("warning: a prefix is no pattern, so it matches only keys that contain the * itself; leave the * out");
+        print_error(
+            "warning: a prefix is no pattern, so it matches only keys that contain the * itself; leave the * out",
+        );
     }
 }
 

@@ -12,12 +12,12 @@ use raftkv_wire::Alternative;
 
 use super::{pasted, similar, variables};
 use crate::Exit;
-use crate::habits::{self, ABOUT_PREVIEW, NO_SECRET_ARGUMENTS};
 use crate::help;
 use crate::help::terminal::is_help;
 use crate::node::config::Sources;
 use crate::output::journal::{self, Reader};
-use crate::output::{complain, tell};
+use crate::output::{print_error, tell};
+use crate::tips::{self, ABOUT_PREVIEW, NO_SECRET_ARGUMENTS};
 
 fn is_positional(argument: &str) -> bool {
     !argument.starts_with('-')
@@ -30,7 +30,7 @@ pub fn parse(mut command: Command, arguments: Vec<OsString>) -> (ArgMatches, Sou
         journal::enable();
     }
     let sources = Sources::complete(&mut rewritten).unwrap_or_else(|why| {
-        complain(&why);
+        print_error(&why);
         std::process::exit(Exit::NodeConfiguration as i32)
     });
     variables::warn_client(&command, &rewritten);
@@ -45,8 +45,8 @@ pub fn parse(mut command: Command, arguments: Vec<OsString>) -> (ArgMatches, Sou
         }
     };
     pasted::warn(&command, &matches, &arguments);
-    if let Some(warning) = habits::warning(&words(&arguments)) {
-        complain(&format!("warning: {warning}"));
+    if let Some(warning) = tips::warning(&words(&arguments)) {
+        print_error(&format!("warning: {warning}"));
     }
     (matches, sources)
 }
@@ -58,11 +58,11 @@ fn words(arguments: &[OsString]) -> Vec<String> {
 
 fn exit_with_help(command: &mut Command, arguments: &[OsString]) -> ! {
     let words = words(arguments);
-    if !habits::names_host(&words) {
+    if !tips::names_host(&words) {
         std::process::exit(help::terminal::print(arguments));
     }
     // The help and its exit status 0 would let a script believe that its write is done.
-    let tips: String = habits::tips(&words).iter().map(|tip| format!("\n\n  tip: {tip}")).collect();
+    let tips: String = tips::for_words(&words).iter().map(|tip| format!("\n\n  tip: {tip}")).collect();
     let message = format!("-h asks for help, and takes no host; name a node with --server{tips}");
     exit_with(&command.error(ErrorKind::UnknownArgument, message))
 }
@@ -73,7 +73,7 @@ fn explain(command: &mut Command, error: &mut Error, typed: &[OsString], parsed:
     hide_secrets(error);
     show_usage(command, error, parsed);
     let mut tips = if typed.get(1) == parsed.get(1) {
-        habits::tips(&words(typed))
+        tips::for_words(&words(typed))
     } else {
         vec![format!("this is short for: {}", joined(parsed))]
     };
@@ -161,7 +161,7 @@ fn text(error: &Error, kind: ContextKind) -> Option<&str> {
     }
 }
 
-/// The tip for a mistake that is no habit from etcdctl or redis-cli.
+/// The tip for a mistake that is no foreign command from etcdctl or redis-cli.
 fn tip(command: &Command, error: &Error, arguments: &[OsString]) -> Option<String> {
     let name = arguments.get(1).and_then(|name| name.to_str())?;
     match error.kind() {

@@ -11,7 +11,7 @@ use raftkv_args::tls::CERTS_VARIABLE;
 
 use super::client::SERVERS_VARIABLE;
 use super::shell_syntax::ShellSyntax;
-use crate::output::complain;
+use crate::output::print_error;
 use raftkv_args::invisible::{Invisible, warn_about_secret};
 use raftkv_args::login::{
     NEW_PASSWORD_VARIABLE, PASSWORD_FILE_VARIABLE, PASSWORD_VARIABLE, TOKEN_FILE_VARIABLE, TOKEN_VARIABLE,
@@ -79,9 +79,10 @@ pub fn warn_client(program: &Command, arguments: &[OsString]) {
         }
     }
     for (variable, value) in foreign_variables() {
-        if let Some(meant) = near_miss(&variable, &spellings).filter(|meant| !is_passed_on(&value, meant, arguments)) {
+        if let Some(meant) = near_miss(&variable, &spellings).filter(|meant| !is_in_arguments(&value, meant, arguments))
+        {
             let cause = invisible_in_name(&variable);
-            complain(&format!("warning: {variable} has no effect{cause}; this command reads {meant}"));
+            print_error(&format!("warning: {variable} has no effect{cause}; this command reads {meant}"));
         }
     }
 }
@@ -99,7 +100,7 @@ fn warn_about_value(name: &str, value: &OsStr) {
     }
     let text = value.to_string_lossy();
     if let Some(invisible) = Invisible::in_text(&text) {
-        complain(&format!("warning: {}", invisible.with_column(name)));
+        print_error(&format!("warning: {}", invisible.with_column(name)));
     }
     let syntax = if name == SERVERS_VARIABLE {
         ShellSyntax::find(text.trim()).filter(|_| text.parse::<Servers>().is_err())
@@ -107,7 +108,7 @@ fn warn_about_value(name: &str, value: &OsStr) {
         ShellSyntax::find(&text).filter(|_| !Path::new(value).exists())
     };
     if let Some(syntax) = syntax {
-        complain(&format!("warning: {}", syntax.explain(name)));
+        print_error(&format!("warning: {}", syntax.explain(name)));
     }
 }
 
@@ -136,7 +137,7 @@ fn is_service_link(name: &str, value: &str) -> bool {
 }
 
 /// Whether a script has given the value of its own variable to the command.
-pub fn is_passed_on(value: &str, meant: &str, arguments: &[OsString]) -> bool {
+pub fn is_in_arguments(value: &str, meant: &str, arguments: &[OsString]) -> bool {
     let is_value = |word: &str| word == value || word.split_once('=').is_some_and(|(_, rest)| rest == value);
     std::env::var(meant).is_ok_and(|right| right == value)
         || arguments.iter().filter_map(|word| word.to_str()).any(is_value)

@@ -11,7 +11,7 @@ use raftkv_disk::ImageError;
 use super::key_args::KeyArgs;
 use super::restore_points;
 use crate::input::interrupt;
-use crate::output::complain;
+use crate::output::print_error;
 use crate::output::progress::Progress;
 use crate::when::When;
 
@@ -96,7 +96,7 @@ pub fn open_for(
     }
     let file = BackupFile::open(input(path)?, &mut keys.keyring(), temporary_folder, &TerminalObserver)?;
     for warning in file.etcd.iter().flat_map(|etcd| &etcd.warnings) {
-        complain(&format!("{}: {warning}", file.name));
+        print_error(&format!("{}: {warning}", file.name));
     }
     Ok(file)
 }

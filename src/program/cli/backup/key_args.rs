@@ -22,7 +22,7 @@ use raftkv_backup::encryption::{DecryptionError, Encryption, EncryptionKey, KeyK
 use raftkv_base::text::{Decoder, UnknownEncoding, decode_file};
 use raftkv_json::hex;
 
-use crate::output::complain;
+use crate::output::print_error;
 use raftkv_args::invisible::{Invisible, warn_about_secret};
 
 const PASSPHRASE_FILE_VARIABLE: &str = "RAFTKV_PASSPHRASE_FILE";
@@ -118,7 +118,7 @@ impl KeyProvider for KeyArgs {
 
     fn on_plain_file(&self, name: &str) {
         if self.is_given() {
-            complain(&format!("{name} is not encrypted; the key is not used"));
+            print_error(&format!("{name} is not encrypted; the key is not used"));
         }
     }
 }
@@ -179,7 +179,7 @@ fn passphrase_in(path: &Path) -> Result<Password, String> {
     let named = |why| format!("the first line of {} {why}", path.display());
     let passphrase = passphrase(&text).map_err(named)?;
     if let Some(oddity) = oddity(first_line(&text)) {
-        complain(&named(oddity));
+        print_error(&named(oddity));
     } else {
         warn_about_secret(first_line(&text), &format!("line 1 of {}", path.display()));
     }

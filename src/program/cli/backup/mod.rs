@@ -38,7 +38,7 @@ use crate::arguments::client::{TransferArgs, time_within};
 use crate::input::interrupt::Interrupt;
 use crate::output::destination::Destination;
 use crate::output::progress::Waiting;
-use crate::output::{complain, destination};
+use crate::output::{destination, print_error};
 use crate::when::When;
 
 /// The longest interval of the service: 366 days.
@@ -157,7 +157,7 @@ fn backup_count(text: &str) -> Result<usize, String> {
 pub fn run(args: BackupArgs) -> Exit {
     let destination = args.file.as_deref().map(Destination::claim);
     if destination.as_ref().is_some_and(Destination::is_terminal) {
-        complain("a backup is no text for a terminal; name a file, or send the output into a pipe or a file");
+        print_error("a backup is no text for a terminal; name a file, or send the output into a pipe or a file");
         return Exit::Usage;
     }
     // Before the signals are caught, so that they still end a prompt for a passphrase.
@@ -165,7 +165,7 @@ pub fn run(args: BackupArgs) -> Exit {
         Ok(encryption) => encryption,
         Err(why) => {
             destination::give_up();
-            complain(&why);
+            print_error(&why);
             return Exit::Usage;
         }
     };
@@ -193,7 +193,7 @@ fn finish(
         destination::give_up();
     }
     let exit = report::print(result, args.json, destination.shares_stdout());
-    interrupt.pass_on();
+    interrupt.reraise();
     exit
 }
 
@@ -220,11 +220,11 @@ fn store(
             BackupFormat::Etcd => download.save_for_etcd(etcd_format::output(args, destination, file), cancellation)?,
         };
         if !is_stream && let Err(error) = download.confirm() {
-            complain(&format!("the backup is complete, but raftkv status will not show it: {}", error.message()));
+            print_error(&format!("the backup is complete, but raftkv status will not show it: {}", error.message()));
         }
         Ok(stored)
     };
-    if is_stream { attempt(&[]) } else { retry_on_node_failure(complain, attempt) }
+    if is_stream { attempt(&[]) } else { retry_on_node_failure(print_error, attempt) }
 }
 
 #[cfg(test)]

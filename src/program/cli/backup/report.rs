@@ -7,22 +7,22 @@ use serde_json::{Value, json};
 
 use super::file::{Refusal, code_of};
 use crate::output::readable::Style;
-use crate::output::{complain, emit, emit_json, error_json, local_error_json, sentence};
+use crate::output::{emit, emit_json, error_json, local_error_json, print_error, sentence};
 use crate::{Exit, output};
 
 /// Prints the result: to standard error if standard output has the backup.
 pub fn print(result: &Result<Backup, BackupError>, as_json: bool, to_stdout: bool) -> Exit {
     let exit = result.as_ref().map_or_else(exit_status, |_| Exit::Done);
     for warning in result.iter().flat_map(|stored| &stored.warnings) {
-        complain(warning);
+        print_error(warning);
     }
     let said = match (result, as_json) {
         (Err(failure), false) => {
-            complain(&explain(failure));
+            print_error(&explain(failure));
             return exit;
         }
         (Ok(stored), false) if to_stdout => {
-            complain(&summary(stored, Style::for_stderr()));
+            print_error(&summary(stored, Style::for_stderr()));
             return exit;
         }
         (Ok(stored), false) => {
@@ -52,7 +52,7 @@ fn summary(backup: &Backup, style: Style) -> String {
 /// Like [`print()`], for a backup of `--from` that can't be opened.
 pub fn print_refusal(Refusal { code, message }: &Refusal, as_json: bool, to_stdout: bool) -> Exit {
     if !as_json {
-        complain(message);
+        print_error(message);
     } else if to_stdout {
         tell_json(&local_error_json(code, message));
     } else {

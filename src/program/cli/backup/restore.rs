@@ -28,7 +28,7 @@ use crate::data_dir::image_workdir;
 use crate::input::interrupt::Interrupt;
 use crate::node::args::check_cluster_name;
 use crate::output::progress::Progress;
-use crate::output::{complain, confirm, emit, emit_json, local_error_json};
+use crate::output::{confirm, emit, emit_json, local_error_json, print_error};
 use crate::when::When;
 
 /// etcd's clients take revisions as signed numbers, and the new cluster needs headroom for its writes.
@@ -109,7 +109,7 @@ pub fn run(args: RestoreArgs) -> Exit {
         Ok(new) => new.say(&args),
         Err(why) => fail(&why, args.json),
     };
-    interrupt.pass_on();
+    interrupt.reraise();
     exit
 }
 
@@ -128,7 +128,7 @@ fn restore(args: &RestoreArgs, interrupt: &Interrupt) -> Result<NewCluster, Refu
     }
     image_workdir::choose_working_directory(&args.data_dir).map_err(refused)?;
     let rights = OwnerRights::assume(&args.data_dir).map_err(|error| refused(error.to_string()))?;
-    rights.notes().iter().for_each(|note| complain(note));
+    rights.notes().iter().for_each(|note| print_error(note));
     // This comes first, because it needs no passphrase.
     let directory = NewDirectory::create(&args.data_dir).map_err(|error| refused(error.to_string()))?;
     let interrupted = || refused("interrupted; nothing was restored".to_string());
@@ -173,20 +173,20 @@ pub fn finish(
         progress.at(restoring.bytes_done(), bytes_total);
         if let Some(restored) = restoring.step()? {
             if restoring.access_mode() == AccessMode::On {
-                complain(
+                print_error(
                     "authentication is on in the new cluster, with the users and passwords of the old one; start its nodes \
                      with --certs unless they listen on loopback. For a lost password, see \
                      raftkv manual security#a-lost-root-password",
                 );
             }
             if is_restored_after(restored.revision, raftkv_clock::unix_ms(SystemTime::now())) {
-                complain(
+                print_error(
                     "the new revisions are ahead of this machine's clock; a later restore of an earlier backup needs \
                      --revision-above",
                 );
             }
             if restored.revision > SHORT_REVISION_MAX {
-                complain(
+                print_error(
                     "the new revisions have more than 14 digits, which clients in Lua round; see raftkv manual backups",
                 );
             }
@@ -254,7 +254,7 @@ fn fail(Refusal { code, message }: &Refusal, json: bool) -> Exit {
     if json {
         emit_json(&local_error_json(code, message));
     } else {
-        complain(message);
+        print_error(message);
     }
     Exit::Refused
 }

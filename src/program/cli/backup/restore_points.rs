@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::file::{Refusal, TerminalObserver};
 use super::key_args::KeyArgs;
-use crate::output::complain;
+use crate::output::print_error;
 use crate::output::readable::precise_date;
 use crate::when::When;
 
@@ -30,7 +30,7 @@ pub fn find(
         Some(When::Date { unix_ms }) => RecoveryTarget::Date(unix_ms),
         None => RecoveryTarget::End,
     };
-    let warn = |warning| complain(&warning_text(warning, purpose));
+    let warn = |warning| print_error(&warning_text(warning, purpose));
     state_at(directory, target, purpose, keys.keyring(), &TerminalObserver, &warn).map_err(|error| match error {
         SearchError::Unreadable(error) => error.into(),
         SearchError::NotFound(nearest) => {

@@ -20,7 +20,7 @@ use super::file::TerminalObserver;
 use super::report::{backup_json, exit_status, explain};
 use crate::Exit;
 use crate::output::progress::Waiting;
-use crate::output::{complain, emit_json, journal};
+use crate::output::{emit_json, journal, print_error};
 
 /// The interval of `--follow` without `--every`.
 const BASE_INTERVAL: Duration = Duration::from_secs(86_400);
@@ -35,7 +35,7 @@ pub fn run(args: &BackupArgs, client: Client, encryption: Encryption, cancellati
     let directory = match LockedDirectory::open(name.clone(), path.clone(), warn_about_lock) {
         Ok(directory) => directory,
         Err(error) => {
-            complain(&error.to_string());
+            print_error(&error.to_string());
             return Exit::Refused;
         }
     };
@@ -53,7 +53,7 @@ pub fn run(args: &BackupArgs, client: Client, encryption: Encryption, cancellati
 }
 
 fn warn_about_lock(directory: &Path, error: &io::Error) {
-    complain(&format!("{} can't be locked ({error}); run only one backup service there", directory.display()));
+    print_error(&format!("{} can't be locked ({error}); run only one backup service there", directory.display()));
 }
 
 fn fail(directory: &str, error: &FollowError) -> Exit {
@@ -65,7 +65,7 @@ fn fail(directory: &str, error: &FollowError) -> Exit {
         }
         FollowError::Io(_) | FollowError::Unsupported => (error.to_string(), Exit::Refused),
     };
-    complain(&message);
+    print_error(&message);
     exit
 }
 

@@ -15,7 +15,7 @@ use super::restore_points::{point_json, point_text};
 use crate::Exit;
 use crate::output::progress::Progress;
 use crate::output::readable::Style;
-use crate::output::{complain, emit, emit_json, local_error_json};
+use crate::output::{emit, emit_json, local_error_json, print_error};
 
 /// Checks every byte of backups, without a cluster
 #[derive(Args, Debug)]
@@ -117,7 +117,7 @@ fn fail(path: &Path, Refusal { code, message }: &Refusal, json: bool) -> Exit {
         object["ok"] = json!(false);
         emit_json(&object);
     } else {
-        complain(message);
+        print_error(message);
     }
     Exit::Refused
 }

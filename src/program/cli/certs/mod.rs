@@ -16,7 +16,7 @@ pub(crate) use self::authority::SelfSigned;
 use self::authority::{Authority, CertificateSubject};
 use super::Exit;
 use super::arguments::units::Unit;
-use super::output::{complain, emit};
+use super::output::{emit, print_error};
 
 /// Makes, renews and revokes the certificates of a cluster
 #[derive(Args, Debug)]
@@ -148,7 +148,7 @@ pub fn run(args: CertsArgs) -> Exit {
     match perform(args.verb) {
         Ok(report) => emit(report.as_bytes()),
         Err(error) => {
-            complain(&error.to_string());
+            print_error(&error.to_string());
             Exit::Refused
         }
     }

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::Exit;
 use crate::arguments::units::Unit;
-use crate::output::{complain, emit};
+use crate::output::{emit, print_error};
 
 const ANSWER_BYTES_MAX: u64 = 64 * 1024;
 
@@ -34,14 +34,14 @@ pub fn run(ReadyArgs { http, timeout_ms }: &ReadyArgs) -> Exit {
     let why = match ask(http, Duration::from_millis(*timeout_ms)) {
         Ok(answer) if answer.starts_with("HTTP/1.1 200 ") => return emit(b"ready\n"),
         Ok(answer) if answer.starts_with("HTTP/1.1 503 ") => {
-            complain(&refusal_in(&answer).unwrap_or_else(|| "the node is not ready".to_string()));
+            print_error(&refusal_in(&answer).unwrap_or_else(|| "the node is not ready".to_string()));
             return Exit::Refused;
         }
         Ok(_) => "the answer is not that of a probe".to_string(),
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => format!("no answer within {timeout_ms} ms"),
         Err(error) => error.to_string(),
     };
-    complain(&format!("{http} can't be asked: {why}; name the HOST:PORT of a running node's --http"));
+    print_error(&format!("{http} can't be asked: {why}; name the HOST:PORT of a running node's --http"));
     Exit::Unreachable
 }
 

@@ -13,7 +13,7 @@ use serde_json::json;
 
 use crate::arguments::client::AllNodesArgs;
 use crate::output::readable::Style;
-use crate::output::{complain, emit, emit_json};
+use crate::output::{emit, emit_json, print_error};
 use crate::{Exit, output};
 
 /// Pause between two requests for the progress of a node.
@@ -130,7 +130,7 @@ fn say(json: bool, asked: &NodeScrub, result: &ScrubResult) -> Exit {
             "problems": messages,
         }))
     } else {
-        messages.iter().for_each(|message| complain(&format!("node {}: {message}", status.id)));
+        messages.iter().for_each(|message| print_error(&format!("node {}: {message}", status.id)));
         emit(result.line(Style::for_stdout()).as_bytes())
     };
     said.max(result.verdict())
@@ -167,7 +167,7 @@ fn fail(json: bool, asked: &NodeScrub, failure: ScrubFailure) -> Exit {
         object["address"] = json!(asked.address);
         emit_json(&object);
     } else {
-        complain(&format!("{}: {why}", asked.address));
+        print_error(&format!("{}: {why}", asked.address));
     }
     match failure {
         ScrubFailure::Request(error) if error.is_denial() || error.is(ErrorCode::RateLimited) => Exit::Refused,

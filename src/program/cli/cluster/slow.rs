@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::arguments::client::{ServerArgs, number_within};
 use crate::output::readable::{self, Style};
 use crate::output::table::{aligned, or_dash};
-use crate::output::{complain, emit, emit_json};
+use crate::output::{emit, emit_json, print_error};
 use crate::{Exit, output};
 
 const PEAKS_SHOWN_MAX: usize = 5;
@@ -57,7 +57,7 @@ pub fn run(args: &SlowArgs) -> Exit {
     };
     let silent: Vec<(Exit, String)> = lists.iter().filter_map(why_silent).collect();
     if !args.server.answers.json {
-        silent.iter().for_each(|(_, why)| complain(why));
+        silent.iter().for_each(|(_, why)| print_error(why));
     }
     silent.into_iter().map(|(exit, _)| exit).fold(printed, Exit::max)
 }

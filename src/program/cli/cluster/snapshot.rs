@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::arguments::client::AllNodesArgs;
 use crate::output::readable::Style;
-use crate::output::{complain, emit, emit_json};
+use crate::output::{emit, emit_json, print_error};
 use crate::{Exit, output};
 
 /// Makes all nodes take a snapshot on their own disks, and waits until the snapshots are durable
@@ -93,7 +93,7 @@ fn say(json: bool, seen: &Seen, answer: &Result<TakenSnapshot, Error>) -> Exit {
         }
         (false, Ok(taken)) => emit(line(&name(seen), taken, Style::for_stdout()).as_bytes()),
         (false, Err(error)) => {
-            complain(&why(&name(seen), error));
+            print_error(&why(&name(seen), error));
             Exit::Done
         }
     };

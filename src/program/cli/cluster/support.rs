@@ -28,7 +28,7 @@ use crate::arguments::units::Unit;
 use crate::input::interrupt::Interrupt;
 use crate::output::destination::{self, Destination};
 use crate::output::readable::Style;
-use crate::output::{complain, emit};
+use crate::output::{emit, print_error};
 use crate::{Exit, output};
 
 /// All files are in this folder of the archive.
@@ -75,10 +75,10 @@ pub fn run(args: SupportArgs) -> Exit {
     };
     let exit = write(&args, &interrupt).unwrap_or_else(|why| {
         destination::give_up();
-        complain(&why);
+        print_error(&why);
         Exit::Refused
     });
-    interrupt.pass_on();
+    interrupt.reraise();
     exit
 }
 
@@ -101,7 +101,7 @@ fn write(args: &SupportArgs, interrupt: &Interrupt) -> Result<Exit, String> {
     file.write_all(&archive).and_then(|()| file.publish()).map_err(|error| error.to_string())?;
     let summary = summary(&destination.name(), &nodes);
     if destination.shares_stdout() {
-        complain(summary.trim_end());
+        print_error(summary.trim_end());
     } else {
         output::confirm(emit(summary.as_bytes()), summary.trim_end());
     }
@@ -120,17 +120,17 @@ fn verdict(nodes: &[NodeFacts]) -> Exit {
     for NodeFacts { seen, .. } in nodes {
         if let Err(error) = &seen.status {
             let name = seen.id.map_or_else(String::new, |id| format!("node {id} at "));
-            complain(&format!("{name}{} did not answer: {}", seen.address, error.why()));
+            print_error(&format!("{name}{} did not answer: {}", seen.address, error.why()));
         }
     }
     if nodes.iter().any(|node| is_denied(&node.report)) {
-        complain("the archive lacks the logs and the settings of the nodes, because they need the role root");
+        print_error("the archive lacks the logs and the settings of the nodes, because they need the role root");
     }
     if nodes.iter().any(|node| node.seen.status.is_ok()) {
         return Exit::Done;
     }
     if nodes.iter().any(|node| node.seen.status.as_ref().is_err_and(Error::is_login_refusal)) {
-        complain("the nodes demand a login; use --user root");
+        print_error("the nodes demand a login; use --user root");
         return Exit::Refused;
     }
     let is_refused = nodes.iter().any(|node| node.seen.status.as_ref().is_err_and(Error::is_denial));

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::status::{await_leader, storage};
 use crate::arguments::client::ServerArgs;
-use crate::output::{complain, emit, emit_json};
+use crate::output::{emit, emit_json, print_error};
 use crate::{Exit, VERSION, output};
 
 /// The time for each answer about priorities. The hand-over is complete by then, so a silent node must not hold up the command.
@@ -60,7 +60,9 @@ pub fn run(args: HandoverArgs) -> Exit {
         Err(error) => fail(&error, json),
     };
     if has_succeeded && !json && is_priority_suspended(&ask_placement(&client, until)) {
-        complain("leader priorities are suspended until the next election; to end the suspension, restart the leader");
+        print_error(
+            "leader priorities are suspended until the next election; to end the suspension, restart the leader",
+        );
     }
     exit
 }

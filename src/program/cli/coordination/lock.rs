@@ -20,7 +20,7 @@ use crate::Exit;
 use crate::arguments::client::{TransferArgs, time_within};
 use crate::input::interrupt::Interrupt;
 use crate::keys::single::bytes;
-use crate::output::complain;
+use crate::output::print_error;
 
 /// The command gets SIGTERM this fraction of the time to live before SIGKILL, and SIGKILL half of that before the lease ends.
 const GRACES_PER_TTL: u32 = 10;
@@ -75,7 +75,7 @@ pub fn run(args: &LockArgs) -> ExitCode {
 fn lock_and_run(args: &LockArgs) -> Result<ExitStatus, Exit> {
     let interrupt = Interrupt::watch_with_sigquit()?;
     let supervisor = Supervisor::start(&interrupt)?;
-    let mut lock = acquire(args, &interrupt).inspect_err(|_| interrupt.pass_on())?;
+    let mut lock = acquire(args, &interrupt).inspect_err(|_| interrupt.reraise())?;
     interrupt.survive_all();
     let ended = run_command(args, &lock, supervisor);
     let loss = match ended.supervision {
@@ -87,16 +87,16 @@ fn lock_and_run(args: &LockArgs) -> Result<ExitStatus, Exit> {
         Supervision::Overdue => Some(why_overdue(lock.lease(), args.ttl)),
     };
     if let Some(why) = &loss {
-        complain(&format!(
+        print_error(&format!(
             "the lock is lost, and the command {}: {why}",
             if ended.status.is_ok() { "was ended" } else { "has not run" }
         ));
     }
     let is_lost = loss.is_some() || is_broken_at_end(&mut lock);
     if let Err(error) = lock.unlock() {
-        complain(&format!("the lock becomes free only when its lease expires: {}", error.why()));
+        print_error(&format!("the lock becomes free only when its lease expires: {}", error.why()));
     }
-    ended.pass_on_ctrl_c();
+    ended.reraise_ctrl_c();
     if is_lost { Err(Exit::LockLost) } else { ended.status }
 }
 
@@ -114,9 +114,9 @@ fn why_overdue(lease: &HeldLease, ttl: Duration) -> String {
 fn is_broken_at_end(lock: &mut Lock) -> bool {
     let checked = lock.check_broken();
     match &checked {
-        Ok(true) => complain("the lock was lost before the command had finished: its lease or its key is gone"),
+        Ok(true) => print_error("the lock was lost before the command had finished: its lease or its key is gone"),
         Ok(false) => {}
-        Err(error) => complain(&format!(
+        Err(error) => print_error(&format!(
             "the command has run, and the lock has not expired; only the check whether somebody has broken it has failed: {}",
             error.why()
         )),
@@ -136,7 +136,7 @@ fn acquire(args: &LockArgs, interrupt: &Interrupt) -> Result<Lock, Exit> {
         let mut on_held = |candidate: &Candidate| {
             let held = describe_holder(candidate);
             if holder.is_none() && !wait.is_zero() && io::stderr().is_terminal() {
-                complain(&format!("waiting: {held}"));
+                print_error(&format!("waiting: {held}"));
             }
             holder = Some(held);
             retries = Retries::default();
@@ -156,7 +156,7 @@ fn acquire(args: &LockArgs, interrupt: &Interrupt) -> Result<Lock, Exit> {
         _ if interrupt.is_set() => Err(Exit::Refused),
         Ok(Some(lock)) => Ok(lock),
         Ok(None) => {
-            complain(&format!("the command has not run: {}", holder.unwrap_or_default()));
+            print_error(&format!("the command has not run: {}", holder.unwrap_or_default()));
             Err(Exit::Unmet)
         }
         Err(error) => Err(user_command::not_run(&error)),

@@ -32,7 +32,7 @@ use crate::Exit;
 use crate::arguments::client::{TransferArgs, time_within};
 use crate::input::interrupt::Interrupt;
 use crate::keys::single::bytes;
-use crate::output::complain;
+use crate::output::print_error;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A server that stops refuses new clients, so its key should go first. An outage delays the signal by at most this time.
@@ -81,7 +81,7 @@ fn register_and_run(args: &RegisterArgs) -> Result<ExitStatus, Exit> {
     let begun = Registration::begin(&mut client, args);
     if interrupt.is_set() {
         drop(begun);
-        interrupt.pass_on();
+        interrupt.reraise();
         return Err(Exit::Refused);
     }
     let registration = begun.map_err(|error| user_command::not_run(&error))?;
@@ -101,7 +101,7 @@ fn register_and_run(args: &RegisterArgs) -> Result<ExitStatus, Exit> {
             drop(on_unregistered);
         });
         let checks = checks.map_err(|error| {
-            complain(&format!("the command has not run, because a thread can't start: {error}"));
+            print_error(&format!("the command has not run, because a thread can't start: {error}"));
             Exit::Refused
         })?;
         let unregister = || {
@@ -120,14 +120,16 @@ fn register_and_run(args: &RegisterArgs) -> Result<ExitStatus, Exit> {
         };
         Ok::<_, Exit>(supervisor.run(&mut command, &Job::Registered(&on_event)))
     })?;
-    ended.pass_on_ctrl_c();
+    ended.reraise_ctrl_c();
     ended.status
 }
 
 /// The server may survive the signal, and would then run on without clients.
 fn report_end(signal: Signal) {
     let name = signal_name(signal.as_raw()).expect("each forwarded signal has a name");
-    complain(&format!("the registration has ended because of {name}; --unregister-on names the signals that end it"));
+    print_error(&format!(
+        "the registration has ended because of {name}; --unregister-on names the signals that end it"
+    ));
 }
 
 /// The result of one check.
@@ -179,7 +181,7 @@ impl Registration {
             let pause = match self.check(client) {
                 Ok(status) => {
                     if policy.on_success() || status != last {
-                        complain(status.report());
+                        print_error(status.report());
                     }
                     self.lost_lease = None;
                     // The next check finds a rewritten key in place, which needs no further report.
@@ -190,7 +192,10 @@ impl Registration {
                 Err(error) => {
                     let reaction = policy.on_failure(&error, Instant::now());
                     if reaction.should_report {
-                        complain(&format!("warning: the key may be absent, and the command runs on: {}", error.why()));
+                        print_error(&format!(
+                            "warning: the key may be absent, and the command runs on: {}",
+                            error.why()
+                        ));
                     }
                     reaction.pause.max(CHECK_INTERVAL)
                 }
@@ -198,7 +203,7 @@ impl Registration {
             std::thread::park_timeout(pause);
         }
         if let Err(error) = self.lease.end() {
-            complain(&format!("the key disappears only when its lease expires: {}", error.why()));
+            print_error(&format!("the key disappears only when its lease expires: {}", error.why()));
         }
     }
 

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use raftkv_client::{Error, ErrorPolicy};
 
-use crate::output::complain;
+use crate::output::print_error;
 
 /// The failures of one command since its last success.
 #[derive(Default)]
@@ -20,7 +20,7 @@ impl Retries {
             return Err(error);
         }
         if reaction.should_report {
-            complain(&format!("{}; {consequence}", error.message()));
+            print_error(&format!("{}; {consequence}", error.message()));
         }
         std::thread::sleep(reaction.pause);
         Ok(())

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::Exit;
 use crate::keys::single::failed;
-use crate::output::{Format, complain};
+use crate::output::{Format, print_error};
 
 static ALLOWS_HUGE_PAGES: AtomicBool = AtomicBool::new(false);
 
@@ -50,7 +50,7 @@ pub fn start(command: &mut Command) -> Result<Child, Exit> {
         } else {
             ""
         };
-        complain(&format!("the command '{program}' can't start: {error}{hint}"));
+        print_error(&format!("the command '{program}' can't start: {error}{hint}"));
         if error.kind() == ErrorKind::NotFound { Exit::CommandMissing } else { Exit::CommandUnusable }
     })
 }
@@ -58,7 +58,7 @@ pub fn start(command: &mut Command) -> Result<Child, Exit> {
 /// Reports that the cluster has not given the lease or the key that the command needs.
 pub fn not_run(error: &raftkv_client::Error) -> Exit {
     let exit = failed(error, Format::Text);
-    complain("the command has not run");
+    print_error("the command has not run");
     // A lease or key with an unknown outcome expires by itself.
     exit.min(Exit::Unreachable)
 }

@@ -22,7 +22,7 @@ use crate::Exit;
 use crate::arguments::client::{ReadArgs, SERVERS_VARIABLE, ServerArgs, number_within};
 use crate::input::interrupt::Interrupt;
 use crate::keys::single::{bytes, failed, format};
-use crate::output::{complain, emit_part, results};
+use crate::output::{emit_part, print_error, results};
 
 /// Prints each change of the keys with a prefix, or runs a command for it, until Ctrl-C
 #[derive(Args, Debug)]
@@ -94,12 +94,12 @@ pub fn run(args: &WatchArgs) -> ExitCode {
     if args.command.is_empty() {
         end_with_reader();
     } else if args.command[0].as_bytes().starts_with(b"-") {
-        complain(
+        print_error(
             "a command follows --, and its name can't begin with -; to watch keys that begin with -, use WATCH at the prompt",
         );
         return Exit::Usage.into();
     } else if args.previous && !args.batch && !args.server.answers.json {
-        complain("a command gets the previous value only in the object of the change; add --json");
+        print_error("a command gets the previous value only in the object of the change; add --json");
         return Exit::Usage.into();
     }
     // Without a command, a signal ends the process at once.
@@ -109,7 +109,7 @@ pub fn run(args: &WatchArgs) -> ExitCode {
         Err(exit) => return exit.into(),
     };
     let ended = follow(args, &interrupt);
-    interrupt.pass_on();
+    interrupt.reraise();
     ended.unwrap_or_else(|error| failed(&error, format(&args.server)).into())
 }
 
@@ -148,7 +148,7 @@ fn follow(args: &WatchArgs, interrupt: &Interrupt) -> Result<ExitCode, Error> {
             Err(error)
                 if args.initial && error.is(ErrorCode::RevisionCompacted) && !watcher.has_met_other_cluster() =>
             {
-                complain(
+                print_error(
                     "warning: the history has dropped changes that the watch needs; the command runs as at the start",
                 );
                 watcher = Retries::default().repeat("the watch waits", || client.watch(watch.clone()))?;
@@ -229,15 +229,15 @@ impl Delivery<'_> {
             Ok(status) if status.success() => ControlFlow::Continue(()),
             status => self.report_failure(event, status.map_or_else(ExitCode::from, user_command::exit_code)),
         };
-        ended.pass_on_ctrl_c();
+        ended.reraise_ctrl_c();
         flow
     }
 
     fn report_failure(&self, event: &CommandEvent, code: ExitCode) -> ControlFlow<ExitCode> {
         if self.args.initial {
-            complain("the command has failed; start the watch again, and --initial runs it for the present state");
+            print_error("the command has failed; start the watch again, and --initial runs it for the present state");
         } else {
-            complain(&event.describe_failure());
+            print_error(&event.describe_failure());
         }
         ControlFlow::Break(code)
     }
@@ -258,7 +258,7 @@ fn next_changes(watcher: &mut Watcher, commands: &mut CommandSeries<'_>) -> Resu
 
 /// Prints `from` if the user gave it, because the first poll may already have moved the watcher past it.
 pub fn announce(watcher: &Watcher, from: Option<Revision>) {
-    complain(&format!("watching from revision {}; Ctrl-C ends the watch", from.unwrap_or(watcher.next_revision())));
+    print_error(&format!("watching from revision {}; Ctrl-C ends the watch", from.unwrap_or(watcher.next_revision())));
 }
 
 /// Like [`Watcher::next_within`], but reports each error that can pass, and waits for its end.
@@ -271,6 +271,6 @@ pub fn next_despite_outage(watcher: &mut Watcher) -> Result<Option<Vec<Change>>,
     let mut retries = Retries::default();
     retries.pause_after(error, &consequence)?;
     let changes = retries.repeat(&consequence, || watcher.next_within(Duration::ZERO))?;
-    complain("the watch goes on, without a gap");
+    print_error("the watch goes on, without a gap");
     Ok(changes)
 }

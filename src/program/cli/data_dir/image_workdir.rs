@@ -13,7 +13,7 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use crate::output::complain;
+use crate::output::print_error;
 
 /// The image sets this variable to its working directory. So the search stays off elsewhere, also after `docker run -w`.
 const WORKDIR_VARIABLE: &str = "RAFTKV_IMAGE_WORKDIR";
@@ -48,7 +48,7 @@ pub fn choose_working_directory(data_dir: &Path) -> Result<(), String> {
         Choice::Root => {
             std::env::set_current_dir("/")
                 .map_err(|error| format!("can't change the working directory to /: {error}"))?;
-            complain(&format!(
+            print_error(&format!(
                 "warning: the data directory is {}, as in earlier images, so relative paths start at / instead of {}; name it \
                  with an absolute --data-dir",
                 old.display(),

@@ -27,7 +27,7 @@ use crate::input::confirmation;
 use crate::input::interrupt::Interrupt;
 use crate::output::progress::Progress;
 use crate::output::readable::Style;
-use crate::output::{complain, emit};
+use crate::output::{emit, print_error};
 
 /// How long the other members of the old cluster may take to answer.
 const OTHERS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -85,7 +85,7 @@ pub struct RecoverArgs {
 
 pub fn run(args: &RecoverArgs) -> Exit {
     recover(args).unwrap_or_else(|why| {
-        complain(&why);
+        print_error(&why);
         Exit::Refused
     })
 }
@@ -95,10 +95,10 @@ fn recover(args: &RecoverArgs) -> Result<Exit, String> {
     assert!(args.new_cluster, "the option is required");
     image_workdir::choose_working_directory(&args.data_dir)?;
     let rights = OwnerRights::assume(&args.data_dir).map_err(explain)?;
-    rights.notes().iter().for_each(|note| complain(note));
+    rights.notes().iter().for_each(|note| print_error(note));
     let directory = ReplacedDirectory::open(&args.data_dir).map_err(explain)?;
     if directory.is_half_done() {
-        complain("an earlier recovery was interrupted while it replaced the files; this one finishes it");
+        print_error("an earlier recovery was interrupted while it replaced the files; this one finishes it");
         directory.finish().map_err(|error| half_done(&error))?;
         return say(&directory, &args.data_dir);
     }
@@ -114,9 +114,9 @@ fn recover(args: &RecoverArgs) -> Result<Exit, String> {
     let interrupt = Interrupt::watch().map_err(|_| "nothing has changed".to_string())?;
     let made = make_new(&directory, survivor, &old, args.revision.floor(), &interrupt);
     if interrupt.is_set() {
-        complain("interrupted; nothing has changed");
+        print_error("interrupted; nothing has changed");
         drop(directory);
-        interrupt.pass_on();
+        interrupt.reraise();
         return Ok(Exit::Refused);
     }
     made.map_err(|error| format!("nothing has changed: {error}"))?;
@@ -285,7 +285,9 @@ fn say(directory: &ReplacedDirectory, data_dir: &Path) -> Result<Exit, String> {
     let address = address_of(&about.members.1, node);
     let hold = hold_to_keep(about.level);
     if let Some(release) = hold {
-        complain(&format!("to keep the way back to raftkv {release}, start the nodes with {HOLD_VARIABLE}={release}"));
+        print_error(&format!(
+            "to keep the way back to raftkv {release}, start the nodes with {HOLD_VARIABLE}={release}"
+        ));
     }
     // With env, the command also works after sudo, nohup or exec.
     let prefix = hold.map(|release| format!("env {HOLD_VARIABLE}={release} ")).unwrap_or_default();

@@ -27,7 +27,7 @@ use super::arguments::client::AnswerArgs;
 use super::cluster::status;
 use super::node::IS_UNOPTIMISED;
 use super::node::signals::is_ignored;
-use super::output::complain;
+use super::output::print_error;
 use super::{Exit, prompt};
 use raftkv_args::invisible::Invisible;
 
@@ -113,7 +113,7 @@ fn nodes_in(folder: &Path) -> Vec<String> {
 
 fn keep(temporary: TempDir, used: &[String]) {
     let folder = temporary.keep();
-    complain(&format!(
+    print_error(&format!(
         "{} still runs, because it was started by hand; stop it with Ctrl-C in its terminal, then remove {}",
         used.join(", "),
         folder.display()
@@ -138,7 +138,7 @@ pub fn run(args: DemoArgs) -> Exit {
             prompt::converse(servers, &args.answers, ReadBy::Leader, args.raw)
         }
         Err(sentence) => {
-            complain(&sentence);
+            print_error(&sentence);
             Exit::Refused
         }
     };

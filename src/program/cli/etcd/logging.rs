@@ -17,8 +17,8 @@ use serde_json::json;
 use super::flags::Flags;
 use crate::node::filtered_logger;
 use crate::node::log_file::check_writable;
-use crate::output::complain;
 use crate::output::journal::{self, Reader};
+use crate::output::print_error;
 
 #[derive(Clone, Copy)]
 enum LogFormat {
@@ -70,7 +70,7 @@ pub fn fatal(why: &str) {
         sink.write(Level::Error, "fatal", module_path!(), why);
     }
     if !SINK.get().is_some_and(|sink| sink.has_standard_stream) {
-        complain(why);
+        print_error(why);
     }
 }
 

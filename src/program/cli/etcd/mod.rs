@@ -50,7 +50,7 @@ use tls::EtcdTls;
 use crate::data_dir::image_workdir;
 use crate::node::args::NodeArgs;
 use crate::node::http_args::HttpArgs;
-use crate::output::{complain, emit, journal};
+use crate::output::{emit, journal, print_error};
 use crate::{COMMIT, Exit, VERSION, node};
 
 /// Runs one node with etcd's flags, variables or YAML file. Under the name etcd, the program does the same
@@ -137,7 +137,7 @@ pub fn run(words: &[OsString]) -> ExitCode {
         Err(NoStart::Version) => Ok(emit(version().as_bytes())),
         Err(NoStart::StrayWord(why)) => Err(why.into()),
         Err(NoStart::WrongFlag(why)) => {
-            complain(&why);
+            print_error(&why);
             return Exit::Usage.into();
         }
     };

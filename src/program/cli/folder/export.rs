@@ -25,7 +25,7 @@ use crate::access::own;
 use crate::backup::file::Refusal;
 use crate::failure::Failure;
 use crate::input::interrupt;
-use crate::output::{complain, emit, emit_json};
+use crate::output::{emit, emit_json, print_error};
 use crate::{Exit, output};
 
 /// The values below a prefix at one revision, by their relative paths.
@@ -190,7 +190,7 @@ impl FolderExport<'_> {
             }
             PathContent::File(_) | PathContent::Special => {
                 let why = "its key is gone, but the file stays, because another program has changed it";
-                complain(&format!("warning: {}", self.fault(path, why).message));
+                print_error(&format!("warning: {}", self.fault(path, why).message));
                 // The file stays listed, so that an export may replace it if its key returns.
                 return Ok(());
             }

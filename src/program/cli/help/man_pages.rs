@@ -9,7 +9,7 @@ use clap_mangen::Man;
 
 use super::notes::{self, Block};
 use super::{all_commands, groups};
-use crate::output::complain;
+use crate::output::print_error;
 use crate::{Arguments, Exit};
 
 /// The width of a comment in an example. With the page's indent, it fits 80 columns.
@@ -28,7 +28,7 @@ pub fn run(folder: &Path) -> Exit {
     match std::fs::create_dir_all(folder).and_then(|()| all()?.iter().try_for_each(write)) {
         Ok(()) => Exit::Done,
         Err(error) => {
-            complain(&format!("{}: {error}", folder.display()));
+            print_error(&format!("{}: {error}", folder.display()));
             Exit::Refused
         }
     }

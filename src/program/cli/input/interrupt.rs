@@ -21,7 +21,7 @@ use signal_hook::low_level::emulate_default_handler;
 
 use crate::Exit;
 use crate::node::signals::is_ignored;
-use crate::output::complain;
+use crate::output::print_error;
 
 /// The value that catches the signals of this process.
 static CAUGHT: OnceLock<Interrupt> = OnceLock::new();
@@ -96,7 +96,7 @@ impl Interrupt {
 
     fn watch_signals(signals: &[i32]) -> Result<Interrupt, Exit> {
         Interrupt::register(signals).map_err(|error| {
-            complain(&format!("signals can't be caught: {error}"));
+            print_error(&format!("signals can't be caught: {error}"));
             Exit::Refused
         })
     }
@@ -143,7 +143,7 @@ impl Interrupt {
 
     /// If a signal came, ends the process by this signal. A shell then also ends the script or loop that runs the
     /// command. Call this last, because it removes no temporary files.
-    pub fn pass_on(&self) {
+    pub fn reraise(&self) {
         if let Ok(signal @ 1..) = i32::try_from(self.signal.load(Ordering::SeqCst)) {
             end_by(signal);
         }

@@ -11,7 +11,7 @@ use raftkv_api::{Error, ErrorCode};
 use raftkv_base::limits::LINE_BYTES_MAX;
 use raftkv_base::text::Decoder;
 
-use crate::output::complain;
+use crate::output::print_error;
 
 /// Bytes of one read: as many as a pipe holds.
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -184,7 +184,10 @@ impl Lines {
         let may_be_cut = ending == Ending::Missing && !line.ends_with(b"\"");
         let next = self.take(line, ending);
         if may_be_cut && self.content == Content::Puts && matches!(next, Next::Line(_)) {
-            complain(&format!("line {} has no line end; if the input is a cut export, its value is cut", self.number));
+            print_error(&format!(
+                "line {} has no line end; if the input is a cut export, its value is cut",
+                self.number
+            ));
         }
         next
     }

@@ -11,7 +11,7 @@ use raftkv_client::{Client, ClientSettings, Error};
 
 use crate::access::own;
 use crate::arguments::pasted::warn_about_pattern;
-use crate::output::complain;
+use crate::output::print_error;
 use crate::output::readable::Style;
 
 /// From this number of keys on, a terminal shows the way back.
@@ -66,7 +66,7 @@ impl DeletedRange {
         }
         let has_warned = self.warn_about_dropped_values(client);
         if !has_warned && self.count >= LARGE_KEYS_MIN && Style::for_stderr() == Style::Terminal {
-            complain(&self.way_back(prefix));
+            print_error(&self.way_back(prefix));
         }
     }
 
@@ -79,7 +79,7 @@ impl DeletedRange {
         // The delete has succeeded, so a failed check is no error of the command.
         let are_dropped = matches!(self.ask_about_old_values(&mut client), Ok(Some(OldValues::Dropped)));
         if are_dropped {
-            complain(
+            print_error(
                 "warning: the old values don't fit into the history, so raftkv revert can't bring them back, except from a \
                  backup; see raftkv manual undo",
             );

@@ -3,11 +3,11 @@
 
 use raftkv_api::{Action, Request};
 
-use crate::output::complain;
+use crate::output::print_error;
 
 pub fn warn(request: &Request) {
     if deletes_from_first_key(request) {
-        complain(
+        print_error(
             "warning: the first key of the range is empty, so the delete takes all keys before the end of the range; \
              is a variable unset?",
         );

@@ -35,7 +35,7 @@ use crate::input::interrupt::Interrupt;
 use crate::output::destination::{self, Destination};
 use crate::output::progress::{Progress, Waiting};
 use crate::output::readable::Style;
-use crate::output::{Format, complain, emit};
+use crate::output::{Format, emit, print_error};
 use crate::when::When;
 use crate::{Exit, output};
 
@@ -127,7 +127,7 @@ impl From<Refusal> for ExportError {
 
 pub fn run(args: ExportArgs) -> Exit {
     if args.from.is_none() && args.keys.is_given() {
-        complain(
+        print_error(
             "an export is plain text; --passphrase, --passphrase-file and --key-file only decrypt the backup that --from names; \
              raftkv backup writes encrypted files",
         );
@@ -148,7 +148,7 @@ pub fn run(args: ExportArgs) -> Exit {
         Ok(file) => export(&args, backup, &interrupt, &destination, file),
         Err(error) => refused(&error),
     };
-    interrupt.pass_on();
+    interrupt.reraise();
     exit
 }
 
@@ -168,7 +168,7 @@ fn export_folder(path: &Path, args: &ExportArgs) -> Exit {
 
 fn refused(error: &io::Error) -> Exit {
     destination::give_up();
-    complain(&error.to_string());
+    print_error(&error.to_string());
     Exit::Refused
 }
 
@@ -201,15 +201,15 @@ fn export(
             text.end_with(&error, if args.json { Format::Json } else { Format::Text });
             // With both streams in one file, the last line has the reason.
             if text.keys == 0 && matches!(error, Error::Refused(_)) {
-                complain(&why(&error));
+                print_error(&why(&error));
             } else {
-                complain(&format!("incomplete after {}: {}", counted(text.keys, "key", "keys"), why(&error)));
+                print_error(&format!("incomplete after {}: {}", counted(text.keys, "key", "keys"), why(&error)));
             }
             return Exit::from(&error);
         }
         Err(ExportError::Source(error)) => {
             destination::give_up();
-            complain(&format!("{}; no file was written", why(&error)));
+            print_error(&format!("{}; no file was written", why(&error)));
             return Exit::from(&error);
         }
     };
@@ -222,7 +222,7 @@ fn export(
     }
     if keys == 0 && !args.prefix.is_empty() {
         let prefix = raftkv_wire::key_text(args.prefix.as_bytes(), Quotes::IfNeeded);
-        complain(&format!("no key begins with {prefix}; to write to a file, use --output FILE"));
+        print_error(&format!("no key begins with {prefix}; to write to a file, use --output FILE"));
     }
     Exit::Done
 }

@@ -13,7 +13,7 @@ use super::single::{bytes, failed, format};
 use super::trace::TraceArgs;
 use crate::arguments::client::{ReadArgs, ServerArgs};
 use crate::arguments::pasted::warn_about_pattern;
-use crate::output::{Format, complain, emit_part, results};
+use crate::output::{Format, emit_part, print_error, results};
 use crate::{Exit, output};
 
 /// Prints keys in order, each on its own line, or (empty)
@@ -156,7 +156,7 @@ impl PagePrinter {
                 0 => "--json tells them apart".to_string(),
                 _ => format!("--null ends each {each} with a zero byte instead"),
             };
-            complain(&format!("some {all} contain the byte that also marks the end of each {each}; {way_out}"));
+            print_error(&format!("some {all} contain the byte that also marks the end of each {each}; {way_out}"));
         }
         if self.hides_nothing_found && !self.has_found { Exit::Absent } else { Exit::Done }
     }

@@ -21,7 +21,7 @@ use super::write_args::{ConditionArgs, OnceArgs};
 use super::{empty_bound, lost_expiry};
 use crate::arguments::client::{ReadArgs, ServerArgs, lease_id, time_within};
 use crate::input::typed_lines::{Discard, TypedLines};
-use crate::output::{Format, complain, emit, results};
+use crate::output::{Format, emit, print_error, results};
 use crate::{Exit, output};
 
 /// Stores a value under a key
@@ -162,7 +162,7 @@ pub fn put(args: PutArgs) -> Exit {
     let request = args.once.number(Action::put_for(key, value, lifetime).into_request(args.conditions.expected()));
     let exit = args.trace.run(client, format, |client| send(client, &request, LineForm::Plain, format, |_| false));
     if let Some(warning) = warning.filter(|_| exit == Exit::Done) {
-        complain(&warning);
+        print_error(&warning);
     }
     exit
 }
@@ -205,7 +205,7 @@ pub(super) fn write_and_note_deletes(
 fn advise_on_large_range(request: &Request, error: &Error) {
     let is_too_large = error.is(ErrorCode::TooManyKeys) || error.is(ErrorCode::TransactionTooLarge);
     if is_too_large && request.describe().is_lone_range_delete() {
-        complain(
+        print_error(
             "a member runs an older version, or holds the upgrade; finish the upgrade, or delete the keys one by one, which is not atomic: \
              raftkv list -e PREFIX | sed 's/^/DELETE /' | raftkv client. Give both commands the same --server, --certs and \
              login as this one. For a range, list with --from and --before",
@@ -269,8 +269,8 @@ fn print_written(request: &Request, outcome: Outcome, form: LineForm, format: Fo
     let unmet = results::why_unmet(request, &outcome);
     let exit = emit(&results::answer(request, outcome, form, format));
     match &unmet {
-        Some(why) if format != Format::Json => complain(why),
-        None if exit != Exit::Done => complain("the write has taken effect; only its answer could not be printed"),
+        Some(why) if format != Format::Json => print_error(why),
+        None if exit != Exit::Done => print_error("the write has taken effect; only its answer could not be printed"),
         _ => {}
     }
     if unmet.is_some() { Exit::Unmet } else { exit }
@@ -299,7 +299,7 @@ pub fn failed(error: &Error, format: Format) -> Exit {
         Format::Json => {
             emit(&output::failure(error, format));
         }
-        Format::Text | Format::Raw => complain(&format!("{}: {}", error.code(), output::sentence(error))),
+        Format::Text | Format::Raw => print_error(&format!("{}: {}", error.code(), output::sentence(error))),
     }
     Exit::from(error)
 }

@@ -8,7 +8,7 @@ use raftkv_base::brief;
 use raftkv_client::Client;
 use raftkv_json::trace_json;
 
-use crate::output::{Format, complain, emit};
+use crate::output::{Format, emit, print_error};
 use crate::{Exit, output};
 
 #[derive(Args, Clone, Copy, Debug, Default)]
@@ -42,9 +42,9 @@ impl TraceArgs {
 pub fn end(client: &mut Client, format: Format, command_took: Option<Duration>) -> BytesMut {
     let timelines = client.end_trace().unwrap_or_else(|error| {
         if output::is_from_older_node(&error) {
-            complain("the node runs an older version, which traces no requests");
+            print_error("the node runs an older version, which traces no requests");
         } else {
-            complain(&format!("the node sent no trace: {}", error.message()));
+            print_error(&format!("the node sent no trace: {}", error.message()));
         }
         Vec::new()
     });

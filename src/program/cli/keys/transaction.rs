@@ -14,7 +14,7 @@ use crate::Exit;
 use crate::arguments::client::ServerArgs;
 use crate::input::lines::{Lines, Next, Wait};
 use crate::input::typed_lines::{Discard, TypedLines};
-use crate::output::{complain, emit, emit_json};
+use crate::output::{emit, emit_json, print_error};
 use raftkv_args::invisible::Invisible;
 
 /// Runs the transaction on standard input: conditions, operations, ELSE, other operations
@@ -43,7 +43,7 @@ pub struct TransactionArgs {
 
 pub fn run(args: &TransactionArgs) -> Exit {
     if io::stdin().is_terminal() {
-        complain("reading from the terminal; write the lines of the transaction, and end with Ctrl-D");
+        print_error("reading from the terminal; write the lines of the transaction, and end with Ctrl-D");
     }
     let request = match read_input() {
         Ok(LineCommand::Request { request, .. }) => Ok(args.once.number(request)),
@@ -86,7 +86,7 @@ fn read_input() -> Result<LineCommand, Error> {
             |Error { code, message }| Error::new(code, format!("line {}: {message}; nothing was done", lines.number()));
         taken.map_err(at_line)?;
     }
-    blocks.warnings().for_each(complain);
+    blocks.warnings().for_each(print_error);
     text.finish()
 }
 

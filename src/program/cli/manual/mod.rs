@@ -24,7 +24,7 @@ use raftkv_manual::{EXAMPLES, GROUPS};
 use self::section::Excerpt;
 use super::Exit;
 use super::help::terminal::terminal_width;
-use super::output::{complain, emit};
+use super::output::{emit, print_error};
 
 const LINKS_HINT: &str = "To follow a [link], run raftkv manual LINK.\n\n";
 
@@ -57,7 +57,7 @@ pub fn run(args: &ManualArgs) -> Exit {
     match find(wanted) {
         Ok(excerpts) => print(&excerpts),
         Err(why) => {
-            complain(&why);
+            print_error(&why);
             Exit::Usage
         }
     }

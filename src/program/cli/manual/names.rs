@@ -3,7 +3,7 @@
 use raftkv_manual::{CURRENT_PAGES, moved_to};
 
 use super::section::Section;
-use crate::output::complain;
+use crate::output::print_error;
 
 /// The pages that each release has added, from 0.2.0 on. An abbreviation keeps the meaning that it had first.
 const RELEASED_NAMES: [&str; 5] = [
@@ -33,7 +33,7 @@ pub fn resolve(wanted: &str) -> Result<Vec<Section>, String> {
     found.retain(|section| named.iter().any(|outer| outer.contains(section)));
     if found.is_empty() {
         // The link may come from another version, for example in an alert.
-        complain(&format!("warning: the page {name} has no section {anchor:?}, so all its sections follow"));
+        print_error(&format!("warning: the page {name} has no section {anchor:?}, so all its sections follow"));
         return Ok(named);
     }
     Ok(found)

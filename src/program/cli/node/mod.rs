@@ -52,7 +52,7 @@ pub(crate) use service_manager::{notify, retry_status};
 
 use super::data_dir::image_workdir;
 use super::output::journal::{self, Reader};
-use super::output::{complain, log_filter};
+use super::output::{log_filter, print_error};
 use super::{Exit, VERSION};
 
 /// Whether cargo has built this program without `--release`.
@@ -63,7 +63,7 @@ pub fn run_node(args: NodeArgs, sources: &Sources) -> ExitCode {
     let (settings, mut more, audit_log) = match prepare(&args) {
         Ok(settings) => settings,
         Err(error) => {
-            complain(&sources.explain(error));
+            print_error(&sources.explain(error));
             return Exit::NodeConfiguration.into();
         }
     };
@@ -74,7 +74,7 @@ pub fn run_node(args: NodeArgs, sources: &Sources) -> ExitCode {
     let stop = match prepare_process() {
         Ok(stop) => stop,
         Err(sentence) => {
-            complain(&sentence);
+            print_error(&sentence);
             return Exit::NodeIo.into();
         }
     };
@@ -160,7 +160,7 @@ pub(crate) fn start_node(settings: &Settings, more: &MoreSettings) -> Result<Nod
 fn last_word(why: &str) {
     match log::log_enabled!(log::Level::Error) {
         true => log::error!("ended: {why}"),
-        false => complain(&format!("ended: {why}")),
+        false => print_error(&format!("ended: {why}")),
     }
 }
 
@@ -189,14 +189,14 @@ impl Stop {
 fn report_failed_start(failure: StartFailure, more: &MoreSettings) -> ExitCode {
     let is_temporary = failure.is_temporary();
     let error = failure.into_node_error(more.option_names);
-    complain(&error.to_string());
+    print_error(&error.to_string());
     let is_read_only =
         matches!(&error, NodeError::Open(OpenError::Io(error)) if error.kind() == ErrorKind::ReadOnlyFilesystem);
     match retry_status() {
         Some(retry) if is_temporary => retry,
         // The hardened unit makes a mistyped --data-dir read-only. The released status for that would cause endless restarts.
         Some(_) if is_read_only => {
-            complain("the unit may write only below /var/lib/raftkv, and in the folders of its ReadWritePaths=");
+            print_error("the unit may write only below /var/lib/raftkv, and in the folders of its ReadWritePaths=");
             Exit::NodeConfiguration.into()
         }
         _ => exit_of(&error).into(),
@@ -242,7 +242,7 @@ fn end_on_panic() {
     std::panic::set_hook(Box::new(move |info| {
         // The usual report has no priority, and only it can have a backtrace.
         if journal::stderr_reader() == Reader::Journal {
-            complain(&info.to_string());
+            print_error(&info.to_string());
         }
         report(info);
         std::process::abort();

@@ -89,7 +89,7 @@ pub fn emit_part(bytes: &[u8]) -> ControlFlow<Exit> {
         Ok(()) => ControlFlow::Continue(()),
         Err(error) if error.kind() == ErrorKind::BrokenPipe => ControlFlow::Break(Exit::Done),
         Err(error) => {
-            complain(&format!("standard output: {error}"));
+            print_error(&format!("standard output: {error}"));
             ControlFlow::Break(Exit::Refused)
         }
     }
@@ -99,7 +99,7 @@ pub fn emit_part(bytes: &[u8]) -> ControlFlow<Exit> {
 /// standard error as `sentence`, and the command has succeeded all the same.
 pub fn confirm(printed: Exit, sentence: &str) -> Exit {
     if printed != Exit::Done {
-        complain(sentence);
+        print_error(sentence);
     }
     Exit::Done
 }
@@ -129,13 +129,13 @@ pub fn emit_json(value: &Value) -> Exit {
 
 /// Prints a message to standard error, unless that stream has the data of the command. In a service's journal, the
 /// message counts as an error unless it begins with `warning: `.
-pub fn complain(text: &str) {
+pub fn print_error(text: &str) {
     let level = if sentences::is_warning(text) { Level::Warn } else { Level::Error };
     let line = format!("raftkv: {}\n", raftkv_wire::sentence(text));
     tell(journal::stderr_reader().prioritised(level, &line).as_bytes());
 }
 
-/// Prints whole lines where [`complain`] prints. Ignores failures, because there is no other stream to report them.
+/// Prints whole lines where [`print_error`] prints. Ignores failures, because there is no other stream to report them.
 pub fn tell(lines: &[u8]) {
     let _ = match destination::messages() {
         Messages::Stderr if await_writable(&io::stderr()) => io::stderr().lock().write_all(lines),
@@ -151,7 +151,7 @@ pub fn fail(error: &Error, said: &str, json: bool) -> Exit {
         object["error"]["message"] = json!(said);
         emit_json(&object);
     } else {
-        complain(&format!("{}: {said}", error.code()));
+        print_error(&format!("{}: {said}", error.code()));
     }
     Exit::from(error)
 }

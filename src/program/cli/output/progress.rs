@@ -10,7 +10,7 @@ use rustix::event::Timespec;
 use rustix::termios::tcgetwinsize;
 
 use super::readable::{self, Style};
-use super::{complain, is_writable};
+use super::{is_writable, print_error};
 
 /// Pause between two updates of the bar.
 const DRAW_EVERY: Duration = Duration::from_millis(100);
@@ -81,7 +81,7 @@ impl Progress {
             self.draw(text, done, total);
         } else {
             self.due = now + LINE_EVERY;
-            complain(&format!("{}: {text}", self.doing));
+            print_error(&format!("{}: {text}", self.doing));
         }
     }
 
@@ -126,7 +126,9 @@ impl Waiting {
             let is_late = dropped.recv_timeout(WAITING_AFTER) == Err(RecvTimeoutError::Timeout);
             if is_late && is_writable(&io::stderr(), NO_TIME) {
                 let _ = io::stderr().lock().write_all(CLEAR_LINE);
-                complain(&format!("no answer yet from {nodes}; the command gives up after {timeout} (--timeout-ms)"));
+                print_error(&format!(
+                    "no answer yet from {nodes}; the command gives up after {timeout} (--timeout-ms)"
+                ));
             }
         };
         // Without this thread, the command is only silent.

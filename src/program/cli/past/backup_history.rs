@@ -16,14 +16,14 @@ use crate::backup::file::{Refusal, TerminalObserver, is_directory, open_backup};
 use crate::backup::key_args::KeyArgs;
 use crate::backup::restore_points::point_text;
 use crate::backup::verify::{gap_cause, gap_json};
-use crate::output::{Format, complain, emit, emit_part};
+use crate::output::{Format, emit, emit_part, print_error};
 use crate::{Exit, output};
 
 const NO_VERSION: &str = "the backup has no version of this key; name one exact key, with the home of its user";
 
 pub fn print(path: &Path, keys: &KeyArgs, key: &[u8], limit: usize, format: Format) -> Result<Exit, Refusal> {
     // Without a cluster, the command can't learn the home of its user.
-    complain(&format!(
+    print_error(&format!(
         "showing the stored key {}; if your user has a home, put that prefix before the key",
         key_text(key, Quotes::IfNeeded)
     ));
@@ -36,13 +36,13 @@ pub fn print(path: &Path, keys: &KeyArgs, key: &[u8], limit: usize, format: Form
         return Ok(exit);
     }
     if windows.iter().all(|window| window.versions.is_empty()) {
-        complain(NO_VERSION);
+        print_error(NO_VERSION);
     }
     if let Some((first, last)) = windows.first().zip(windows.last()) {
-        complain(&format!("the backup reaches from {} to {}", point_text(first.from), point_text(last.to)));
+        print_error(&format!("the backup reaches from {} to {}", point_text(first.from), point_text(last.to)));
     }
-    history.unfinished.iter().for_each(|why| complain(&format!("warning: changes may be missing: {why}")));
-    history.damage.iter().for_each(|fault| complain(&format!("damage may hide changes: {fault}")));
+    history.unfinished.iter().for_each(|why| print_error(&format!("warning: changes may be missing: {why}")));
+    history.damage.iter().for_each(|fault| print_error(&format!("damage may hide changes: {fault}")));
     Ok(if history.damage.is_empty() { Exit::Done } else { Exit::Refused })
 }
 
@@ -85,9 +85,9 @@ fn print_file(BackupFile { name, mut image, .. }: BackupFile, key: &[u8], format
     while image.next(&mut find).map_err(|error| Refusal::new(&name, error))? {}
     let exit = emit(&VersionTable::new(format).lines(version.as_slice()));
     if version.is_none() {
-        complain(NO_VERSION);
+        print_error(NO_VERSION);
     }
-    complain(&format!(
+    print_error(&format!(
         "{name} has only one moment; a directory of raftkv backup --follow has each change and its author"
     ));
     Ok(exit)

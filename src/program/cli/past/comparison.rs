@@ -20,7 +20,7 @@ use super::{Failure, key_without_backup, present_keys, query_past, run, unexpect
 use crate::access::own;
 use crate::backup::file::{Refusal, open_backup};
 use crate::backup::key_args::KeyArgs;
-use crate::output::complain;
+use crate::output::print_error;
 use crate::output::progress::Progress;
 use crate::output::readable::precise_date;
 use crate::when::When;
@@ -265,9 +265,9 @@ impl StateComparison {
     pub fn explain_equality(&self, client: &mut Client) -> Result<(), Failure> {
         let keys = present_keys(client, self.range.clone())?;
         if keys.differences.is_empty() && keys.next.is_none() {
-            complain("no key matches, then or now; letter case counts, and * is no wildcard");
+            print_error("no key matches, then or now; letter case counts, and * is no wildcard");
         } else if matches!(&self.old, OldSide::Backup { backup, .. } if backup.is_latest_moment) {
-            complain("the latest moment of the backup includes the latest changes; name an earlier moment");
+            print_error("the latest moment of the backup includes the latest changes; name an earlier moment");
         }
         Ok(())
     }
@@ -279,7 +279,10 @@ impl StateComparison {
             let answer = match read(Some(self.new.revision).filter(|_| !self.follows_present)) {
                 Err(error) if from.is_some() => return Err(with_way_to_backups(error)),
                 Err(error) if self.is_with_present && error.is(ErrorCode::RevisionCompacted) => {
-                    complain(&format!("the history has dropped {}; further keys count as they are now", self.new.name));
+                    print_error(&format!(
+                        "the history has dropped {}; further keys count as they are now",
+                        self.new.name
+                    ));
                     self.follows_present = true;
                     read(None)?
                 }

@@ -15,7 +15,7 @@ use super::{Failure, named_keys, run_interruptible};
 use crate::arguments::client::TransferArgs;
 use crate::backup::key_args::KeyArgs;
 use crate::input::interrupt::Interrupt;
-use crate::output::{complain, emit_part};
+use crate::output::{emit_part, print_error};
 use crate::when::When;
 use crate::{Exit, output};
 
@@ -91,7 +91,7 @@ fn print(args: DiffArgs, old: OldState, interrupt: &Interrupt) -> Result<Exit, F
     let exit = output::emit(&out);
     let Counts { added, changed, deleted } = counts;
     let (old, new) = (&comparison.old_name, &comparison.new.name);
-    complain(&format!("from {old}, to {new}: {added} added, {changed} changed, {deleted} deleted"));
+    print_error(&format!("from {old}, to {new}: {added} added, {changed} changed, {deleted} deleted"));
     if added + changed + deleted == 0 {
         comparison.explain_equality(&mut client)?;
     }

@@ -19,7 +19,7 @@ use crate::keys::list::count_from_one;
 use crate::keys::single::{bytes, format};
 use crate::output::readable::precise_date;
 use crate::output::table::or_dash;
-use crate::output::{Format, complain, emit_part};
+use crate::output::{Format, emit_part, print_error};
 use crate::{Exit, output};
 
 const HEADER: [&str; 3] = ["REVISION", "DATE (LOCAL TIME)", "USER"];
@@ -80,15 +80,15 @@ fn print_from_cluster(args: HistoryArgs) -> Exit {
     }
     let reaches_start = listing.versions.until.is_none() && listing.oldest > Revision::ZERO;
     if listing.is_empty && !args.server.answers.json {
-        complain(
+        print_error(
             "history takes one exact key, which includes the home of its user unless you log in as that user; raftkv diff \
              shows the changes below a prefix",
         );
     }
     if reaches_start && listing.is_empty {
-        complain(&format!("this key has not changed since revision {}, where the history begins", listing.oldest));
+        print_error(&format!("this key has not changed since revision {}, where the history begins", listing.oldest));
     } else if reaches_start {
-        complain(&format!("the history begins after revision {}; earlier changes are gone", listing.oldest));
+        print_error(&format!("the history begins after revision {}; earlier changes are gone", listing.oldest));
     }
     listing.explain_unknown_authors();
     Exit::Done
@@ -109,7 +109,7 @@ impl VersionListing {
     /// Call this after the last page.
     pub fn explain_unknown_authors(&self) {
         if self.has_unknown_author {
-            complain(
+            print_error(
                 "the history no longer has each author; raftkv history --from-backup DIR finds older changes in a \
                  continuous backup",
             );

@@ -20,7 +20,7 @@ use crate::coordination::watch;
 use crate::keys::deleted_range::DeletedRange;
 use crate::keys::{empty_bound, trace};
 use crate::output::readable::Style;
-use crate::output::{Format, complain, results};
+use crate::output::{Format, print_error, results};
 use crate::past::history::VersionListing;
 use crate::{Exit, VERSION, output};
 use raftkv_args::login::warn_about_plain_text;
@@ -117,7 +117,7 @@ fn warn_about_empty_bound(command: &LineCommand) {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flow {
-    GoOn,
+    Continue,
     Leave,
 }
 
@@ -175,7 +175,7 @@ impl Printer {
         out.write_all(&results::answer(request, outcome, form, self.format))?;
         if let Some(why) = unmet {
             out.flush()?;
-            complain(&why);
+            print_error(&why);
         }
         Ok(())
     }
@@ -186,7 +186,7 @@ impl Printer {
         if let Some(line) = self.line {
             // If both outputs go to one file, the message follows its answer.
             out.flush()?;
-            complain(&format!("line {line}: {} {}", error.code(), error.message()));
+            print_error(&format!("line {line}: {} {}", error.code(), error.message()));
         }
         Ok(())
     }
@@ -207,7 +207,7 @@ impl PromptInterpreter {
     pub fn greet(&mut self) {
         println!("raftkv {}. HELP shows the commands.", *VERSION);
         if let Err(error) = self.client.connect() {
-            complain(&output::sentence(&error));
+            print_error(&output::sentence(&error));
             return;
         }
         self.leader = self.client.leader().map(|leader| leader.id);
@@ -233,7 +233,7 @@ impl PromptInterpreter {
         out.flush()?;
         self.warn_about_dropped_values();
         self.maybe_tell_leader();
-        Ok(Flow::GoOn)
+        Ok(Flow::Continue)
     }
 
     /// The check takes several requests. So a script checks only the largest of consecutive deletes, and not each one.
@@ -257,7 +257,7 @@ impl PromptInterpreter {
         out.flush()?;
         let exit = command(&mut self.client, None, self.printer.format == Format::Json);
         self.printer.worst = self.printer.worst.max(exit);
-        Ok(Flow::GoOn)
+        Ok(Flow::Continue)
     }
 
     fn run_line(&mut self, command: LineCommand, out: &mut dyn Write) -> io::Result<()> {
@@ -331,7 +331,7 @@ impl PromptInterpreter {
             }
             out.flush()?;
         }
-        complain(&format!("the watch has ended; FROM {} resumes it", watcher.next_revision()));
+        print_error(&format!("the watch has ended; FROM {} resumes it", watcher.next_revision()));
         Ok(())
     }
 
@@ -425,7 +425,7 @@ impl PromptInterpreter {
                 let mut note = BytesMut::new();
                 raftkv_wire::write_value(now.address.as_bytes(), &mut note);
                 let address = String::from_utf8_lossy(&note).trim_end().to_string();
-                complain(&format!("node {} at {address} leads now; before it was node {before}", now.id));
+                print_error(&format!("node {} at {address} leads now; before it was node {before}", now.id));
             }
             self.leader = now;
         }

@@ -32,10 +32,10 @@ use terminal::{Ask, Terminal};
 
 use super::Exit;
 use super::arguments::client::{AnswerArgs, ReadArgs, ServerArgs};
-use super::habits;
 use super::input::interrupt::mark_as_handled;
 use super::input::lines::Lines;
-use super::output::{Format, complain};
+use super::output::{Format, print_error};
+use super::tips;
 
 const PROMPT: &str = "raftkv> ";
 const TRANSACTION_PROMPT: &str = "   txn> ";
@@ -90,7 +90,7 @@ fn servers_or_advice(text: &str) -> Result<Servers, String> {
 fn warn_about_files(servers: &[Servers]) {
     for host in servers.iter().flat_map(Servers::hosts) {
         if host.parse::<IpAddr>().is_err() && Path::new(host).is_file() {
-            complain(&format!(
+            print_error(&format!(
                 "{host} is taken as the name of a node; to run the commands in this file, use raftkv client < {host}"
             ));
         }
@@ -104,7 +104,7 @@ pub fn run(args: ClientArgs) -> Exit {
     if list.servers.is_empty() || args.servers_given {
         list.servers.extend(further);
     }
-    let on_error = if args.stop_on_error { OnError::Stop } else { OnError::GoOn };
+    let on_error = if args.stop_on_error { OnError::Stop } else { OnError::Continue };
     let connect = |settings| (list.client(settings), list.unprotected_address());
     converse_until(on_error, connect, &args.server.answers, args.read.read_by, args.raw)
 }
@@ -112,7 +112,7 @@ pub fn run(args: ClientArgs) -> Exit {
 /// Runs commands from standard input until it ends, and returns their highest exit status. At a terminal, the user has
 /// seen the errors, so only a failure of the session itself counts.
 pub fn converse(servers: Vec<String>, answers: &AnswerArgs, read_by: ReadBy, raw: bool) -> Exit {
-    converse_until(OnError::GoOn, |settings| (Client::new(servers, settings), None), answers, read_by, raw)
+    converse_until(OnError::Continue, |settings| (Client::new(servers, settings), None), answers, read_by, raw)
 }
 
 /// `connect` also returns an address that the client reaches over a network without TLS.
@@ -150,7 +150,7 @@ fn converse_until(
         Ok(()) => worst,
         Err(error) if error.kind() == ErrorKind::BrokenPipe => worst,
         Err(error) => {
-            complain(&error.to_string());
+            print_error(&error.to_string());
             worst.max(Exit::Refused)
         }
     }
@@ -185,7 +185,7 @@ fn at_prompt(interpreter: &mut PromptInterpreter, interrupt: &Arc<AtomicBool>) -
 /// Tells the user at once that a line has spoiled the open transaction.
 fn tell_refusal(refusal: Option<&api::Error>) {
     if let Some(error) = refusal {
-        complain(&format!("{}; this transaction will not run: end it with ABORT", error.message));
+        print_error(&format!("{}; this transaction will not run: end it with ABORT", error.message));
     }
 }
 
@@ -194,7 +194,7 @@ fn run_lines(interpreter: &mut PromptInterpreter, lines: &str, interrupt: &Atomi
     for line in lines.lines() {
         let mut command = Command::read(line.as_bytes(), &mut interpreter.reader);
         if let Command::Wrong(error) = &mut command {
-            habits::prompt::improve(error, line.as_bytes());
+            tips::prompt::improve(error, line.as_bytes());
         }
         tell_refusal(interpreter.reader.new_refusal());
         if interpreter.run(command, &mut io::stdout())? == Flow::Leave {
@@ -205,5 +205,5 @@ fn run_lines(interpreter: &mut PromptInterpreter, lines: &str, interrupt: &Atomi
             break;
         }
     }
-    Ok(Flow::GoOn)
+    Ok(Flow::Continue)
 }

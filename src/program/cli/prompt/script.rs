@@ -26,10 +26,10 @@ use raftkv_wire::{LineCommand, LineForm};
 use super::interpreter::{Command, Flow, Listing, Printer, PromptInterpreter};
 use super::secrets::{LineContext, masked_message};
 use crate::Exit;
-use crate::habits;
 use crate::input::lines::{Lines, Next, Wait};
 use crate::keys::batched_writes::BatchedWrites;
-use crate::output::complain;
+use crate::output::print_error;
+use crate::tips;
 use raftkv_args::invisible::Invisible;
 
 /// Most reads in progress, and the most memory of their requests. These few requests always fit the buffers of the
@@ -42,7 +42,7 @@ const LIST_WRITES_MIN: usize = 32;
 /// The reaction to a line with an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnError {
-    GoOn,
+    Continue,
     /// The script ends, and no later line takes effect.
     Stop,
 }
@@ -80,14 +80,14 @@ pub fn run(
             }
             Next::Fault(error) => script.take(lines.number(), Command::Wrong(error))?,
             Next::End => script.take(lines.number(), Command::Leave)?,
-            Next::Nothing => Flow::GoOn,
+            Next::Nothing => Flow::Continue,
         };
         if !is_line {
             script.run_group()?;
         }
         if on_error == OnError::Stop && script.interpreter.printer.worst != Exit::Done {
             script.interpreter.warn_about_dropped_values();
-            complain(&format!("stopped at line {}; no line after it was run", lines.number()));
+            print_error(&format!("stopped at line {}; no line after it was run", lines.number()));
             return Ok(());
         }
         if is_last || flow == Flow::Leave {
@@ -154,12 +154,12 @@ impl Script<'_> {
         if let Some(error) = reader.new_refusal() {
             self.refusal = Some((error.message.clone(), masked_message(line, context, error)));
             let cause = invisible.take().map_or(String::new(), |found| format!("; {}", found.with_column("it")));
-            complain(&format!("line {number}: this line is refused, so its transaction will not run{cause}"));
+            print_error(&format!("line {number}: this line is refused, so its transaction will not run{cause}"));
         }
         match &mut command {
             Command::Wrong(error) if context == LineContext::Alone => {
                 error.message = masked_message(line, context, error);
-                habits::prompt::improve(error, line);
+                tips::prompt::improve(error, line);
             }
             Command::Wrong(error) => self.mask_refusal(error),
             _ => {}
@@ -184,7 +184,7 @@ impl Script<'_> {
     /// Adds a line to the group. A command that can't be in a group runs at once.
     fn take(&mut self, line: u64, command: Command) -> io::Result<Flow> {
         let (kind, bytes, asked) = match command {
-            Command::Line(LineCommand::Empty) => return Ok(Flow::GoOn),
+            Command::Line(LineCommand::Empty) => return Ok(Flow::Continue),
             Command::Line(LineCommand::Request { request, form, .. }) if request.is_write() => {
                 let bytes = match &request {
                     Request::Write(operation) => operation.cost_bytes(),
@@ -229,7 +229,7 @@ impl Script<'_> {
         if !self.group.has_capacity(None, 0, &self.writes) {
             self.run_group()?;
         }
-        Ok(Flow::GoOn)
+        Ok(Flow::Continue)
     }
 
     /// Sends the requests of the group, and prints all answers.

@@ -14,7 +14,7 @@ use super::completion::Completion;
 use super::hints::hint;
 use super::login::may_hold_credentials;
 use crate::input::typed_lines::{Discard, TYPED_BYTES_MAX, TruncatedLine, TypeAhead, TypedLines};
-use crate::output::complain;
+use crate::output::print_error;
 
 /// Lines of history that are kept.
 const HISTORY_LINES_MAX: usize = 1000;
@@ -86,7 +86,7 @@ impl Terminal {
         editor.set_helper(Some(Completion::new(client)));
         let history = history_path(|name| std::env::var_os(name).map(PathBuf::from)).filter(|path| {
             let opened = prepare(path).and_then(|()| editor.load_history(path).map_err(io::Error::other));
-            opened.map_err(|error| complain(&format!("history is not kept, {}: {error}", path.display()))).is_ok()
+            opened.map_err(|error| print_error(&format!("history is not kept, {}: {error}", path.display()))).is_ok()
         });
         Ok(Terminal { editor, history, input: Input::for_terminal() })
     }
@@ -113,7 +113,7 @@ impl Terminal {
             Ok(line) => {
                 self.remember(&line);
                 if let Some(hint) = line.lines().find_map(hint) {
-                    complain(&hint);
+                    print_error(&hint);
                 }
                 Ok(Ask::Line(line))
             }
@@ -123,11 +123,11 @@ impl Terminal {
                 // Discards the rest of the line, which would run as a command of its own. This also discards lines that
                 // were pasted after it.
                 let _ = tcflush(io::stdin(), QueueSelector::IFlush);
-                complain("the line is not UTF-8 and was not run; write other bytes as \\xHH in double quotes");
+                print_error("the line is not UTF-8 and was not run; write other bytes as \\xHH in double quotes");
                 Ok(Ask::Cleared)
             }
             Err(ReadlineError::Io(error)) if TruncatedLine::is_cause_of(&error) => {
-                complain(&error.to_string());
+                print_error(&error.to_string());
                 Ok(Ask::Cleared)
             }
             Err(ReadlineError::Io(error)) => Err(error),
@@ -143,7 +143,7 @@ impl Terminal {
         let added = self.editor.add_history_entry(line).unwrap_or(false);
         let Some(path) = self.history.as_ref().filter(|_| added) else { return };
         if let Err(error) = self.editor.append_history(path) {
-            complain(&format!("history is not kept, {}: {error}", path.display()));
+            print_error(&format!("history is not kept, {}: {error}", path.display()));
             self.history = None;
         }
     }

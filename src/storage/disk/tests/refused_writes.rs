@@ -229,9 +229,9 @@ fn a_repair_on_a_full_disk_continues_later_with_the_offered_entries() {
         if opened.repairer.is_waiting_for_space() {
             interrupted += 1;
             assert_eq!(offered, Offered::Kept);
-            assert_eq!(opened.repairer.go_on().unwrap(), [], "the second attempt has no room either");
+            assert_eq!(opened.repairer.resume().unwrap(), [], "the second attempt has no room either");
             assert!(opened.repairer.is_waiting_for_space());
-            offered = Offered::Repaired(opened.repairer.go_on().unwrap());
+            offered = Offered::Repaired(opened.repairer.resume().unwrap());
         }
         assert_eq!(offered, Offered::Repaired(vec![lost.index]), "write {nth}");
         assert!(!opened.repairer.is_waiting_for_space() && opened.repairer.missing().is_empty());
@@ -265,7 +265,7 @@ fn damage_that_a_full_disk_keeps_from_being_mended_is_missing_at_once_and_marked
         if opened.repairer.is_waiting_for_space() {
             interrupted += 1;
             assert!(opened.repairer.progress().suspect, "write {nth}: the mark went before the damage");
-            opened.repairer.go_on().unwrap();
+            opened.repairer.resume().unwrap();
             assert!(!opened.repairer.is_waiting_for_space());
         }
         if opened.repairer.progress().suspect {
@@ -309,7 +309,7 @@ fn a_mark_that_a_full_disk_can_not_remove_goes_later_unless_new_damage_is_found(
     opened.repairer.clear_mark().unwrap();
     assert!(opened.repairer.is_waiting_for_space() && opened.repairer.progress().suspect);
     let damaged = disk.fork();
-    assert_eq!(opened.repairer.go_on().unwrap(), []);
+    assert_eq!(opened.repairer.resume().unwrap(), []);
     assert!(!opened.repairer.is_waiting_for_space() && !opened.repairer.progress().suspect);
     disk.crash();
     assert!(!open_intact(&disk).recovered.damage.suspect);

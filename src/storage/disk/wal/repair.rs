@@ -16,7 +16,7 @@
 //! which describes the batch. Sectors that read as never written or half written get a pattern that no write leaves. So
 //! the batch never passes for a torn write.
 //!
-//! If an overwrite needs new space, a full disk can interrupt a repair. [`Repairer::go_on`] tries the rest again later,
+//! If an overwrite needs new space, a full disk can interrupt a repair. [`Repairer::resume`] tries the rest again later,
 //! and needs no entry a second time.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -168,13 +168,13 @@ impl Repairer {
         Ok(repaired)
     }
 
-    /// Whether a full disk has interrupted a repair, so that [`Repairer::go_on`] must try again.
+    /// Whether a full disk has interrupted a repair, so that [`Repairer::resume`] must try again.
     pub fn is_waiting_for_space(&self) -> bool {
         self.is_waiting_for_space
     }
 
     /// Continues the repair that the full disk interrupted. Returns the entries that are durable again.
-    pub fn go_on(&mut self) -> io::Result<Vec<LogIndex>> {
+    pub fn resume(&mut self) -> io::Result<Vec<LogIndex>> {
         self.is_waiting_for_space = false;
         self.repair_found()?;
         let repaired = self.repair_given_up()?;

@@ -186,7 +186,7 @@ impl Survey {
 
     /// Continues in one segment, from `offset` to the window's end. Stops early at the head of a later batch, or of the
     /// expected batch if that lies at another location. The tags of wrong sectors go into `claims`.
-    pub fn go_on(
+    pub fn advance(
         &mut self,
         window: &mut Window,
         offset: u64,

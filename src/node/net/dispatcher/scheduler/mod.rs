@@ -129,7 +129,7 @@ impl<W> Scheduler<W> {
             return;
         }
         let class = &mut self.classes[charge.class as usize];
-        class.window.give_back(charge, answer.is_ok());
+        class.window.release(charge, answer.is_ok());
         match answer {
             Ok(_) => class.recent_answers = RecentAnswers::Served,
             Err(error) => {

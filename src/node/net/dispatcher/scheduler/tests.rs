@@ -139,12 +139,12 @@ fn all_waiters_go_on_only_if_a_request_times_out_and_none_is_served() {
 
 #[test]
 fn the_waiters_go_on_if_consensus_hangs() {
-    for (later_second, goes_on) in [(5, true), (6, false)] {
+    for (later_second, is_admitted) in [(5, true), (6, false)] {
         let mut scheduler = Scheduler::default();
         while scheduler.try_admit(WRITE).is_some() {}
         enqueue(&mut scheduler);
         scheduler.tick(Moment::ZERO, 5, Objective::Latency);
         scheduler.tick(Moment::ZERO + HANG_TIME, later_second, Objective::Latency);
-        assert_eq!(scheduler.next().is_some(), goes_on);
+        assert_eq!(scheduler.next().is_some(), is_admitted);
     }
 }

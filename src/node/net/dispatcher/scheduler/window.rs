@@ -102,7 +102,7 @@ impl AdmissionWindow {
     /// Frees a charge. The request's delay can resize the window only if the request has succeeded. The delay of an
     /// early failure or a timeout says nothing about the load.
     #[inline]
-    pub fn give_back(&mut self, charge: Charge, has_succeeded: bool) {
+    pub fn release(&mut self, charge: Charge, has_succeeded: bool) {
         self.in_flight -= u64::from(charge.regular);
         self.express_in_flight -= u64::from(charge.express);
         if charge.timed > 0

@@ -365,6 +365,6 @@ impl Links {
         if !self.inbound.contains_key(&peer) {
             io.deliver(FromNet::InboundDown { peer });
         }
-        self.pass_on_addresses(io);
+        self.relay_addresses(io);
     }
 }

@@ -122,8 +122,8 @@ impl Link {
     }
 
     /// Notes the address at which another node reaches the peer.
-    pub fn on_passed_on_address(&mut self, address: Arc<str>) {
-        self.addresses.pass_on(address);
+    pub fn on_relayed_address(&mut self, address: Arc<str>) {
+        self.addresses.set_relayed(address);
     }
 
     /// Ends the pause before the next attempt, because the peer has connected to this node and so is running. A

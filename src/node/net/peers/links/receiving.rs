@@ -104,7 +104,7 @@ impl Links {
             if let Some(link) = self.links.get_mut(&peer)
                 && !self.duplicates.get(&peer).is_some_and(DuplicateDetector::has_duplicate)
             {
-                link.on_passed_on_address(address);
+                link.on_relayed_address(address);
             }
         }
     }

@@ -232,7 +232,7 @@ impl Links {
     }
 
     /// Tells all peers the addresses at which this node reaches its other peers. Call this whenever a link comes up.
-    pub(super) fn pass_on_addresses(&mut self, io: &mut impl LinkIo) {
+    pub(super) fn relay_addresses(&mut self, io: &mut impl LinkIo) {
         let reached =
             self.links.iter().filter(|(_, link)| link.is_up()).map(|(id, link)| (*id, link.dialed_address.clone()));
         let frame = PeerFrame::Reached(reached.take(REACHED_PEERS_MAX).collect());

@@ -91,7 +91,7 @@ impl RequestQueue {
             };
             self.held_bytes = self.held_bytes + cost_bytes - request.describe().memory_bytes();
             self.held_answer_bytes += cost_bytes;
-            admission.give_back(std::mem::take(&mut slot.admitted).into());
+            admission.release(std::mem::take(&mut slot.admitted).into());
         }
     }
 }

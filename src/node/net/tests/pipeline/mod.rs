@@ -101,7 +101,7 @@ impl Talk {
 
     fn answer(&mut self, index: usize, reply: Reply) {
         let pending = self.pending.remove(index);
-        self.admission.give_back(pending.admitted as usize);
+        self.admission.release(pending.admitted as usize);
         self.pipeline.requests.on_reply(pending.sequence, reply, &mut self.admission);
         self.advance();
     }
@@ -584,7 +584,7 @@ fn pipelining_changes_nothing_that_a_client_can_see() {
                 }
                 1 if !replies.is_empty() => {
                     let (sequence, reply) = replies.remove(random.below(replies.len() as u64) as usize);
-                    piped.admission.give_back(1);
+                    piped.admission.release(1);
                     piped.pipeline.requests.on_reply(sequence, reply, &mut piped.admission);
                     piped.advance();
                 }

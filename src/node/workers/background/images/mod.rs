@@ -85,9 +85,9 @@ fn estimate(data_bytes: u64, records: u64) -> u64 {
     data_bytes.saturating_sub(32 * records) / 100 * 95
 }
 
-fn answer(request: u64, result: Result<ImageChunk, Error>, exits: &mut impl EventSink) {
+fn answer(request: u64, result: Result<ImageChunk, Error>, outbox: &mut impl EventSink) {
     let result = result.map(|chunk| Outcome::ImageChunk(Box::new(chunk)));
-    exits.to_consensus(ConsensusEvent::Answered { request, result });
+    outbox.to_consensus(ConsensusEvent::Answered { request, result });
 }
 
 /// The answer to the last request for an image.
@@ -99,8 +99,8 @@ fn without_data(image: u64, chunk: u32) -> ImageChunk {
     done
 }
 
-fn refuse(request: u64, code: ErrorCode, why: impl Into<String>, exits: &mut impl EventSink) {
-    answer(request, Err(Error::new(code, why)), exits);
+fn refuse(request: u64, code: ErrorCode, why: impl Into<String>, outbox: &mut impl EventSink) {
+    answer(request, Err(Error::new(code, why)), outbox);
 }
 
 impl Images {
@@ -124,10 +124,10 @@ impl Images {
     }
 
     /// Begins an image, whose first chunk is the answer to `request`.
-    pub fn begin(&mut self, now: Moment, request: u64, start: ImageStart, exits: &mut impl EventSink) {
+    pub fn begin(&mut self, now: Moment, request: u64, start: ImageStart, outbox: &mut impl EventSink) {
         let ImageStart { format, state, data_bytes } = start;
         if self.held.len() >= IMAGES_MAX && !self.memory_is_scarce {
-            self.free_slot(now, exits);
+            self.free_slot(now, outbox);
         }
         let refusal = if self.memory_is_scarce {
             Some("the memory of this node is nearly full, so it begins no image; ask another node".to_string())
@@ -141,7 +141,7 @@ impl Images {
         };
         if let Some(why) = refusal {
             self.unneeded.push(state.records);
-            return refuse(request, ErrorCode::Busy, why, exits);
+            return refuse(request, ErrorCode::Busy, why, outbox);
         }
         let FrozenState { about, records } = state.describe();
         self.last += 1;
@@ -165,11 +165,11 @@ impl Images {
         now: Moment,
         request: u64,
         (number, chunk): (u64, u32),
-        exits: &mut impl EventSink,
+        outbox: &mut impl EventSink,
     ) -> Option<(LogIndex, Revision)> {
         let Some(at) = self.held.iter().position(|image| image.number == number) else {
             if self.stored.contains(&number) {
-                answer(request, Ok(without_data(number, chunk)), exits);
+                answer(request, Ok(without_data(number, chunk)), outbox);
                 return None;
             }
             let why = match self.given_up.iter().find(|(given_up, _)| *given_up == number) {
@@ -179,19 +179,19 @@ impl Images {
                      node restarts; begin another one"
                 ),
             };
-            refuse(request, ErrorCode::NoSnapshot, why, exits);
+            refuse(request, ErrorCode::NoSnapshot, why, outbox);
             return None;
         };
         if chunk == ImageChunk::RELEASE {
-            self.forget("the client has released the image; begin another one", exits, |image| image.number == number);
-            answer(request, Ok(without_data(number, chunk)), exits);
+            self.forget("the client has released the image; begin another one", outbox, |image| image.number == number);
+            answer(request, Ok(without_data(number, chunk)), outbox);
             return None;
         }
         let image = &mut self.held[at];
         image.asked_at = now;
         let next = image.next();
         match &image.made {
-            Some(made) if made.chunk == chunk => answer(request, Ok(made.clone()), exits),
+            Some(made) if made.chunk == chunk => answer(request, Ok(made.clone()), outbox),
             Some(made) if made.is_last && chunk == next => {
                 let mut done = made.clone();
                 done.chunk = chunk;
@@ -202,25 +202,25 @@ impl Images {
                     self.stored.pop_front();
                 }
                 self.stored.push_back(number);
-                answer(request, Ok(done), exits);
+                answer(request, Ok(done), outbox);
                 return has_all_keys.then_some((about.last.index, about.revision));
             }
             _ if chunk == next => {
                 // After a broken connection, the client asks again.
                 if let Some(earlier) = image.asked.replace(request) {
-                    refuse(earlier, ErrorCode::Busy, "a later request for the same chunk replaces this one", exits);
+                    refuse(earlier, ErrorCode::Busy, "a later request for the same chunk replaces this one", outbox);
                 }
             }
             _ => {
                 let why = format!("the next chunk of image {number} is {next}, not {chunk}; ask for chunks in order");
-                refuse(request, ErrorCode::BadArguments, why, exits);
+                refuse(request, ErrorCode::BadArguments, why, outbox);
             }
         }
         None
     }
 
     /// Makes the next chunk that a client waits for. `log_bytes` grows while clients write.
-    pub fn step(&mut self, now: Moment, pace: Pace, log_bytes: u64, exits: &mut impl EventSink) {
+    pub fn step(&mut self, now: Moment, pace: Pace, log_bytes: u64, outbox: &mut impl EventSink) {
         if now < self.due_at {
             return;
         }
@@ -229,13 +229,13 @@ impl Images {
         let begun = instant();
         let Ok(made) = image.make() else {
             let number = image.number;
-            return self.forget(DAMAGED, exits, |image| image.number == number);
+            return self.forget(DAMAGED, outbox, |image| image.number == number);
         };
         if made.is_last {
             self.unneeded.extend(image.chunks.take().map(ImageEncoder::into_state));
         }
         if let Some(request) = image.asked.take() {
-            answer(request, Ok(made.clone()), exits);
+            answer(request, Ok(made.clone()), outbox);
         }
         image.made = Some(made);
         image.asked_at = now;
@@ -244,40 +244,40 @@ impl Images {
     }
 
     /// While the memory is scarce, the node holds no copies.
-    pub fn on_memory(&mut self, is_scarce: bool, exits: &mut impl EventSink) {
+    pub fn on_memory(&mut self, is_scarce: bool, outbox: &mut impl EventSink) {
         self.memory_is_scarce = is_scarce;
         if is_scarce {
             let why = "the memory of this node is nearly full, so it has given up the image; ask another node";
-            self.forget(why, exits, |image| image.chunks.is_some());
+            self.forget(why, outbox, |image| image.chunks.is_some());
         }
     }
 
     /// The copies take much memory.
-    pub fn give_up_abandoned(&mut self, now: Moment, exits: &mut impl EventSink) {
+    pub fn give_up_abandoned(&mut self, now: Moment, outbox: &mut impl EventSink) {
         const { assert!(ABANDONED_AFTER.as_secs() == 10 * 60, "the message names the time") };
         let why =
             "the image was idle for 10 minutes, and took much memory, so this node has given it up; begin another one";
-        self.forget(why, exits, |image| image.chunks.is_some() && image.asked_at + ABANDONED_AFTER <= now);
+        self.forget(why, outbox, |image| image.chunks.is_some() && image.asked_at + ABANDONED_AFTER <= now);
     }
 
     /// The state is wrong, and so may be the images that include entries after `right_until`.
-    pub fn on_wrong_state(&mut self, right_until: LogIndex, exits: &mut impl EventSink) {
-        self.forget(DAMAGED, exits, |image| image.about.last.index > right_until);
+    pub fn on_wrong_state(&mut self, right_until: LogIndex, outbox: &mut impl EventSink) {
+        self.forget(DAMAGED, outbox, |image| image.about.last.index > right_until);
     }
 
     /// Forgets the image that has been idle longest, if any image is idle.
-    fn free_slot(&mut self, now: Moment, exits: &mut impl EventSink) {
+    fn free_slot(&mut self, now: Moment, outbox: &mut impl EventSink) {
         let idle = self.held.iter().filter(|image| image.is_idle(now));
         let Some(oldest) = idle.min_by_key(|image| image.asked_at).map(|image| image.number) else { return };
         let why = "the image was idle, and this node needed its place for a new one; begin another one";
-        self.forget(why, exits, |image| image.number == oldest);
+        self.forget(why, outbox, |image| image.number == oldest);
     }
 
     /// Forgets images. Their clients learn the reason, now or with their next requests.
-    fn forget(&mut self, why: &'static str, exits: &mut impl EventSink, is_over: impl Fn(&HeldImage) -> bool) {
+    fn forget(&mut self, why: &'static str, outbox: &mut impl EventSink, is_over: impl Fn(&HeldImage) -> bool) {
         for image in self.held.extract_if(.., |image| is_over(image)) {
             if let Some(request) = image.asked {
-                refuse(request, ErrorCode::NoSnapshot, why, exits);
+                refuse(request, ErrorCode::NoSnapshot, why, outbox);
             }
             self.given_up.truncate(IMAGES_MAX - 1);
             self.given_up.push_front((image.number, why));

@@ -177,14 +177,14 @@ impl Snapshotter {
     }
 
     /// Tells consensus when a snapshot has begun or ended, for whatever reason, and what the disk lacks.
-    pub fn report_writing(&mut self, exits: &mut impl EventSink) {
-        self.space.unsaved_history.report(exits);
+    pub fn report_writing(&mut self, outbox: &mut impl EventSink) {
+        self.space.unsaved_history.report(outbox);
         if let Some(index) = self.unreported_single.take() {
-            exits.to_consensus(ConsensusEvent::Reclaim(ReclaimEvent::SingleSnapshot(index)));
+            outbox.to_consensus(ConsensusEvent::Reclaim(ReclaimEvent::SingleSnapshot(index)));
         }
         if self.is_job_told != self.job.is_some() {
             self.is_job_told = self.job.is_some();
-            exits.to_consensus(ConsensusEvent::SnapshotWriting(self.is_job_told));
+            outbox.to_consensus(ConsensusEvent::SnapshotWriting(self.is_job_told));
         }
     }
 
@@ -196,7 +196,7 @@ impl Snapshotter {
 
     /// A snapshot may be damaged. If there is an intact one before it, it is removed at once, and a start uses the
     /// intact one. A new snapshot follows.
-    pub fn replace_damaged(&mut self, now: Moment, exits: &mut impl EventSink) -> Result<(), TaskFailure> {
+    pub fn replace_damaged(&mut self, now: Moment, outbox: &mut impl EventSink) -> Result<(), TaskFailure> {
         if !self.snapshots.has_damaged() {
             return Ok(());
         }
@@ -204,30 +204,30 @@ impl Snapshotter {
         removed.map_err(|error| Task::RemoveDamagedSnapshot.failed(error))?;
         self.replace_at = Some(now);
         self.is_replacing_damage = true;
-        exits.to_consensus(ConsensusEvent::SnapshotDamaged(true));
-        self.report_newest(exits);
+        outbox.to_consensus(ConsensusEvent::SnapshotDamaged(true));
+        self.report_newest(outbox);
         Ok(())
     }
 
     /// Tells consensus which snapshot could replace lost entries, after another one turned out to be damaged.
-    fn report_newest(&self, exits: &mut impl EventSink) {
+    fn report_newest(&self, outbox: &mut impl EventSink) {
         let newest = self.snapshots.newest();
-        exits.to_consensus(ConsensusEvent::FromDisk(DiskEvent::SnapshotDamaged { newest }));
+        outbox.to_consensus(ConsensusEvent::FromDisk(DiskEvent::SnapshotDamaged { newest }));
     }
 
-    fn on_replaced(&mut self, exits: &mut impl EventSink) {
+    fn on_replaced(&mut self, outbox: &mut impl EventSink) {
         self.is_replacing_damage = false;
         if self.replace_at.take().is_some() {
-            exits.to_consensus(ConsensusEvent::SnapshotDamaged(false));
+            outbox.to_consensus(ConsensusEvent::SnapshotDamaged(false));
         }
     }
 
     /// The wal has installed another node's snapshot, which ends with `last`. An older snapshot in progress is then useless.
     /// Returns its state, for the caller to free.
-    pub fn on_installed(&mut self, last: EntryId, exits: &mut impl EventSink) -> Option<Frozen> {
-        self.on_replaced(exits);
+    pub fn on_installed(&mut self, last: EntryId, outbox: &mut impl EventSink) -> Option<Frozen> {
+        self.on_replaced(outbox);
         self.space.unsaved_history.on_files(true);
-        exits.to_consensus(ConsensusEvent::SnapshotRefused(None));
+        outbox.to_consensus(ConsensusEvent::SnapshotRefused(None));
         let outdated = self.job.take_if(|job| job.about().last <= last)?;
         self.due_at = None;
         outdated.give_up()
@@ -243,13 +243,13 @@ impl Snapshotter {
     }
 
     /// The log has taken another segment into use.
-    pub fn on_growth(&self, exits: &mut impl EventSink) {
+    pub fn on_growth(&self, outbox: &mut impl EventSink) {
         let Some(bytes_min) = self.log_bytes_min.filter(|_| self.job.is_none()) else { return };
         if self.snapshots.is_overdue(bytes_min) {
-            exits.to_consensus(ConsensusEvent::LogGrown(LogGrowth::Overdue));
+            outbox.to_consensus(ConsensusEvent::LogGrown(LogGrowth::Overdue));
         } else if self.snapshots.is_due(bytes_min) {
             let newest = self.snapshots.newest().unwrap_or_default().index;
-            exits.to_consensus(ConsensusEvent::LogGrown(LogGrowth::Due { newest }));
+            outbox.to_consensus(ConsensusEvent::LogGrown(LogGrowth::Due { newest }));
         }
     }
 
@@ -258,27 +258,27 @@ impl Snapshotter {
         &mut self,
         now: Moment,
         at_least: LogIndex,
-        exits: &mut impl EventSink,
+        outbox: &mut impl EventSink,
     ) -> Result<(), TaskFailure> {
         self.wanted = self.wanted.max(Some(at_least));
         let newest = self.snapshots.newest().filter(|newest| newest.index >= at_least);
         let is_checked = |newest: EntryId| self.checked.is_some_and(|(last, until)| last == newest && now < until);
         if newest.is_none_or(is_checked) {
-            return self.satisfy(now, at_least, exits);
+            return self.satisfy(now, at_least, outbox);
         }
         self.check.get_or_insert_with(|| SnapshotCheck { scrub: self.snapshots.scrub(), begun: now, due_at: now });
         Ok(())
     }
 
     /// Reads the next part of the snapshots. After the last one, answers the clients.
-    fn step_check(&mut self, now: Moment, exits: &mut impl EventSink) -> Result<(), TaskFailure> {
+    fn step_check(&mut self, now: Moment, outbox: &mut impl EventSink) -> Result<(), TaskFailure> {
         let Some(mut check) = self.check.take_if(|check| check.due_at <= now) else { return Ok(()) };
         let begun = instant();
         let step = check.scrub.step(&mut self.snapshots, lowered!(SCRUB_STEP_BYTES));
         let step = step.map_err(|error| Task::CheckSnapshot.failed(error))?;
         if !step.damaged.is_empty() {
             step.damaged.iter().for_each(|damaged| log::warn!(target: LOG_TARGET, "{damaged}"));
-            self.replace_damaged(now, exits)?;
+            self.replace_damaged(now, outbox)?;
         }
         if !step.is_finished {
             self.check = Some(SnapshotCheck { due_at: now + self.pace.interval(step_time(begun), 1), ..check });
@@ -286,15 +286,15 @@ impl Snapshotter {
         }
         let is_long = now.since(check.begun) >= LONG_CHECK;
         self.checked = self.snapshots.newest().filter(|_| is_long).map(|newest| (newest, now + LONG_CHECK));
-        self.wanted.map_or(Ok(()), |wanted| self.satisfy(now, wanted, exits))
+        self.wanted.map_or(Ok(()), |wanted| self.satisfy(now, wanted, outbox))
     }
 
     /// Answers the clients if there is a snapshot that includes the entry `at_least`. Otherwise, asks for a new one.
-    fn satisfy(&mut self, now: Moment, at_least: LogIndex, exits: &mut impl EventSink) -> Result<(), TaskFailure> {
-        if let Some((about, bytes)) = self.newest(now, at_least, exits)? {
-            self.tell(EndedSnapshot::new(&about, bytes), exits);
+    fn satisfy(&mut self, now: Moment, at_least: LogIndex, outbox: &mut impl EventSink) -> Result<(), TaskFailure> {
+        if let Some((about, bytes)) = self.newest(now, at_least, outbox)? {
+            self.tell(EndedSnapshot::new(&about, bytes), outbox);
         } else if self.job.is_none() {
-            exits.to_consensus(ConsensusEvent::SnapshotDue);
+            outbox.to_consensus(ConsensusEvent::SnapshotDue);
         }
         Ok(())
     }
@@ -304,7 +304,7 @@ impl Snapshotter {
         &mut self,
         now: Moment,
         at_least: LogIndex,
-        exits: &mut impl EventSink,
+        outbox: &mut impl EventSink,
     ) -> Result<Option<(SnapshotAbout, u64)>, TaskFailure> {
         while let Some(newest) = self.snapshots.newest().filter(|newest| newest.index >= at_least) {
             match self.snapshots.describe_newest() {
@@ -313,7 +313,7 @@ impl Snapshotter {
                     let damaged = self.snapshots.on_damaged(newest, error);
                     let damaged = damaged.map_err(|error| Task::ReadSnapshot.failed(error))?;
                     damaged.iter().for_each(|damaged| log::warn!(target: LOG_TARGET, "{damaged}"));
-                    self.replace_damaged(now, exits)?;
+                    self.replace_damaged(now, outbox)?;
                 }
             }
         }
@@ -321,19 +321,19 @@ impl Snapshotter {
     }
 
     /// Answers the clients. If some of them need a newer snapshot, it is the next one.
-    fn tell(&mut self, ended: EndedSnapshot, exits: &mut impl EventSink) {
+    fn tell(&mut self, ended: EndedSnapshot, outbox: &mut impl EventSink) {
         let Some(wanted) = self.wanted else { return };
         let is_satisfied = ended.result.is_err() || wanted <= ended.index;
-        exits.to_consensus(ConsensusEvent::SnapshotEnded(Box::new(ended)));
+        outbox.to_consensus(ConsensusEvent::SnapshotEnded(Box::new(ended)));
         if is_satisfied {
             self.wanted = None;
         } else if self.job.is_none() {
-            exits.to_consensus(ConsensusEvent::SnapshotDue);
+            outbox.to_consensus(ConsensusEvent::SnapshotDue);
         }
     }
 
-    fn fail(&mut self, code: ErrorCode, why: String, exits: &mut impl EventSink) {
-        self.tell(EndedSnapshot { index: LogIndex::ZERO, result: Err(Error::new(code, why)) }, exits);
+    fn fail(&mut self, code: ErrorCode, why: String, outbox: &mut impl EventSink) {
+        self.tell(EndedSnapshot { index: LogIndex::ZERO, result: Err(Error::new(code, why)) }, outbox);
     }
 
     /// Begins a snapshot, unless another one is being written, or nothing has changed since the last one. In that case, the job
@@ -353,16 +353,16 @@ impl Snapshotter {
         }
     }
 
-    pub fn step(&mut self, now: Moment, exits: &mut impl EventSink) -> Result<(), TaskFailure> {
+    pub fn step(&mut self, now: Moment, outbox: &mut impl EventSink) -> Result<(), TaskFailure> {
         self.step_freeing(now)?;
-        self.step_check(now, exits)?;
+        self.step_check(now, outbox)?;
         if self.job.is_none() && self.replace_at.is_some_and(|at| at <= now) {
             self.replace_at = Some(now + REPLACE_RETRY);
             if self.is_replacing_damage || !self.space.unsaved_history.lacks_space() {
-                exits.to_consensus(ConsensusEvent::SnapshotDue);
+                outbox.to_consensus(ConsensusEvent::SnapshotDue);
             }
         }
-        self.step_job(now, exits)?;
+        self.step_job(now, outbox)?;
         if self.is_job_outdated {
             self.on_history_refilled();
         }
@@ -377,7 +377,7 @@ impl Snapshotter {
         Ok(())
     }
 
-    fn step_job(&mut self, now: Moment, exits: &mut impl EventSink) -> Result<(), TaskFailure> {
+    fn step_job(&mut self, now: Moment, outbox: &mut impl EventSink) -> Result<(), TaskFailure> {
         let Some(job) = self.job.as_mut().filter(|_| self.due_at.is_some_and(|at| at <= now)) else { return Ok(()) };
         let begun = instant();
         let last = job.about().last;
@@ -390,7 +390,7 @@ impl Snapshotter {
             Ok(step) => step,
             Err(error) if job.is_unfinished() && !mutant(Guard::SnapshotGivenUp) => {
                 self.end();
-                self.give_up(&error, exits);
+                self.give_up(&error, outbox);
                 return Ok(());
             }
             Err(error) => return Err(Task::WriteSnapshot.failed(error)),
@@ -405,49 +405,49 @@ impl Snapshotter {
             SnapshotStep::Waits => self.due_at = Some(now + DURABLE_RETRY),
             SnapshotStep::Done(snapshot) => {
                 let ended = EndedSnapshot::new(job.about(), snapshot.bytes() + self.snapshots.history_bytes());
-                self.on_taken(now, snapshot, exits)?;
-                self.tell(ended, exits);
+                self.on_taken(now, snapshot, outbox)?;
+                self.tell(ended, outbox);
             }
-            SnapshotStep::HistoryRepairEnded => self.on_history_repair_ended(now, exits)?,
+            SnapshotStep::HistoryRepairEnded => self.on_history_repair_ended(now, outbox)?,
             SnapshotStep::StateIsDamaged => {
-                exits.to_consensus(ConsensusEvent::FromDisk(DiskEvent::StateDamaged { index: last.index }));
+                outbox.to_consensus(ConsensusEvent::FromDisk(DiskEvent::StateDamaged { index: last.index }));
                 self.end();
                 let why =
                     "the state in this node's memory is damaged; ask another node, and test this machine's memory";
-                self.fail(ErrorCode::NoSnapshot, why.to_string(), exits);
+                self.fail(ErrorCode::NoSnapshot, why.to_string(), outbox);
             }
         }
         Ok(())
     }
 
-    fn on_taken(&mut self, now: Moment, snapshot: Snapshot, exits: &mut impl EventSink) -> Result<(), TaskFailure> {
+    fn on_taken(&mut self, now: Moment, snapshot: Snapshot, outbox: &mut impl EventSink) -> Result<(), TaskFailure> {
         let last = snapshot.last();
         let (size, took) = (mebibytes(snapshot.bytes()), brief(now.since(self.begun)));
         log::info!(target: LOG_TARGET, "took a snapshot up to entry {}: {size}, in {took}", last.index);
         let added = self.snapshots.add(snapshot);
         let before = added.map_err(|error| Task::RemoveOldSnapshot.failed(error))?;
-        self.on_replaced(exits);
-        exits.to_consensus(ConsensusEvent::SnapshotRefused(None));
-        exits.to_consensus(ConsensusEvent::FromDisk(DiskEvent::SnapshotTaken { last, before }));
+        self.on_replaced(outbox);
+        outbox.to_consensus(ConsensusEvent::SnapshotRefused(None));
+        outbox.to_consensus(ConsensusEvent::FromDisk(DiskEvent::SnapshotTaken { last, before }));
         self.end();
         Ok(())
     }
 
-    fn on_history_repair_ended(&mut self, now: Moment, exits: &mut impl EventSink) -> Result<(), TaskFailure> {
+    fn on_history_repair_ended(&mut self, now: Moment, outbox: &mut impl EventSink) -> Result<(), TaskFailure> {
         self.end();
         if !self.snapshots.needs_history_repair() {
             log::info!(target: LOG_TARGET, "the history files match the history in memory again");
-            exits.to_consensus(ConsensusEvent::SnapshotRefused(None));
+            outbox.to_consensus(ConsensusEvent::SnapshotRefused(None));
         }
         if !self.snapshots.has_damaged() && !self.snapshots.has_lost_one() {
-            self.on_replaced(exits);
+            self.on_replaced(outbox);
         }
         // A client that has asked during the repair still waits for its snapshot.
-        self.wanted.filter(|_| self.check.is_none()).map_or(Ok(()), |wanted| self.satisfy(now, wanted, exits))
+        self.wanted.filter(|_| self.check.is_none()).map_or(Ok(()), |wanted| self.satisfy(now, wanted, outbox))
     }
 
     /// The file can't be written. The log stays, and the next snapshot is another attempt.
-    fn give_up(&mut self, error: &io::Error, exits: &mut impl EventSink) {
+    fn give_up(&mut self, error: &io::Error, outbox: &mut impl EventSink) {
         if is_full(error) {
             // A quota does not show in the free space.
             self.snapshots.obsolete.remove_spares();
@@ -457,15 +457,15 @@ impl Snapshotter {
             false => (ErrorCode::NoSnapshot, "fix that"),
         };
         log::warn!(target: LOG_TARGET, "a snapshot can't be written, so the log grows: {error}; {way_out}");
-        exits.to_consensus(ConsensusEvent::SnapshotRefused(Some(format!("{error}; {way_out}"))));
-        self.fail(code, format!("a snapshot can't be written: {error}; {way_out}"), exits);
+        outbox.to_consensus(ConsensusEvent::SnapshotRefused(Some(format!("{error}; {way_out}"))));
+        self.fail(code, format!("a snapshot can't be written: {error}; {way_out}"), outbox);
     }
 
     /// Reads a part of a snapshot for another node. Without a snapshot that helps the node, asks for a new one.
-    pub fn read(&mut self, wanted: &SnapshotRead, bytes_max: u64, exits: &mut impl EventSink) {
+    pub fn read(&mut self, wanted: &SnapshotRead, bytes_max: u64, outbox: &mut impl EventSink) {
         let (newest, read) = (self.snapshots.newest(), self.snapshots.read_at_most(wanted, bytes_max));
         if self.snapshots.newest() != newest {
-            self.report_newest(exits);
+            self.report_newest(outbox);
         }
         if self.snapshots.needs_history_repair() {
             self.replace_at.get_or_insert(Moment::ZERO);
@@ -473,9 +473,9 @@ impl Snapshotter {
         self.is_needed_by_peer |= matches!(read, Ok(None));
         match read {
             Ok(Some(part)) => {
-                exits.to_consensus(ConsensusEvent::FromDisk(DiskEvent::SnapshotRead { to: wanted.to, part }));
+                outbox.to_consensus(ConsensusEvent::FromDisk(DiskEvent::SnapshotRead { to: wanted.to, part }));
             }
-            Ok(None) if self.job.is_none() => exits.to_consensus(ConsensusEvent::SnapshotDue),
+            Ok(None) if self.job.is_none() => outbox.to_consensus(ConsensusEvent::SnapshotDue),
             Ok(None) => {}
             Err(error) => log::warn!(target: LOG_TARGET, "a snapshot can't be read for node {}: {error}", wanted.to),
         }

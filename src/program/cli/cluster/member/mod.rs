@@ -20,7 +20,7 @@ use raftkv_client::{Client, ClientSettings, Error};
 use crate::arguments::client::{ServerArgs, ServerList};
 use crate::arguments::units::Unit;
 use crate::input::interrupt::Interrupt;
-use crate::output::{complain, emit, emit_json};
+use crate::output::{emit, emit_json, print_error};
 use crate::{Exit, VERSION, output};
 
 pub mod listing;
@@ -225,7 +225,7 @@ pub fn run(args: MemberArgs) -> Exit {
             let has_tls = change.server.certificates().is_some();
             let exit = change.run(MemberChange::Remove { id });
             if has_tls && exit == Exit::Done {
-                complain(&format!(
+                print_error(&format!(
                     "the key of node {id} keeps a client's access until you revoke it: raftkv certs revoke DIR node{id}. \
                      A node that takes its place needs a new id: raftkv certs add DIR ID=HOST"
                 ));
@@ -272,7 +272,7 @@ fn replacement(new: &str, address: Option<&str>) -> Result<(NodeId, Option<Arc<s
 }
 
 fn misused(why: &str) -> Exit {
-    complain(why);
+    print_error(why);
     Exit::Usage
 }
 
@@ -300,7 +300,7 @@ fn change(client: &mut Client, wanted: MemberChange, force: bool) -> Result<Memb
     }
     let changed = client.change_members(wanted.clone(), force)?;
     if let Some(warning) = losses::warning(&wanted, &list, &changed) {
-        complain(&warning);
+        print_error(&warning);
     }
     Ok(changed)
 }
@@ -370,7 +370,7 @@ impl JoiningArgs {
             Ok(answer) => {
                 let waited = if self.no_wait { Ok(()) } else { await_vote(&mut client, new, old, until) };
                 let exit = waited.err().map_or(Exit::Done, |Ended { exit, why }| {
-                    complain(&why);
+                    print_error(&why);
                     exit
                 });
                 match interrupt.is_set() {
@@ -382,7 +382,7 @@ impl JoiningArgs {
                 }
             }
         };
-        interrupt.pass_on();
+        interrupt.reraise();
         exit
     }
 }

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::{CATCH_UP, LOOK_AGAIN, login_refusal, members, storage, verdict};
 use crate::arguments::client::ServerArgs;
-use crate::output::{complain, emit, emit_json};
+use crate::output::{emit, emit_json, print_error};
 use crate::{Exit, output};
 
 /// How long the command asks while a node is not well.
@@ -78,7 +78,7 @@ fn print(round: &Round, faults: &[CheckFault], server: &ServerArgs) -> Exit {
         return emit(format!("{} well\n", counted(round.statuses().count() as u64, "node is", "nodes are")).as_bytes());
     }
     for CheckFault { node, problem } in faults {
-        complain(&node.map_or(problem.message.clone(), |node| format!("node {node}: {}", problem.message)));
+        print_error(&node.map_or(problem.message.clone(), |node| format!("node {node}: {}", problem.message)));
     }
     Exit::Done
 }

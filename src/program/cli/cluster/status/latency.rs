@@ -7,7 +7,7 @@ use raftkv_client::{Client, ClusterStatus, Error, Seen};
 use raftkv_json::stages_json;
 use serde_json::{Value, json};
 
-use crate::output::{complain, emit};
+use crate::output::{emit, print_error};
 use crate::{Exit, output};
 
 /// A node, and its answer.
@@ -63,7 +63,7 @@ fn why_silent(NodeLatency { seen, answer }: &NodeLatency) -> Option<(Exit, Strin
 fn verdict(asked: &NodeLatency, as_json: bool) -> Exit {
     let Some((exit, why)) = why_silent(asked) else { return Exit::Done };
     if !as_json {
-        complain(&why);
+        print_error(&why);
     }
     exit
 }

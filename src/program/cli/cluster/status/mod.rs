@@ -31,7 +31,7 @@ use crate::arguments::units::Unit;
 use crate::node::template::id_or_hostname;
 use crate::output::readable::Style;
 use crate::output::table::aligned;
-use crate::output::{complain, emit};
+use crate::output::{emit, print_error};
 use crate::{Exit, output};
 
 /// Members that only lack the last entries get this time for them.
@@ -136,7 +136,7 @@ pub struct StatusArgs {
 
 pub fn run(args: StatusArgs) -> Exit {
     for problem in args.server.certificates().iter().flat_map(|own| own.problems()) {
-        complain(&format!("this client: {problem}"));
+        print_error(&format!("this client: {problem}"));
     }
     if let Some(id) = args.safe_to_stop {
         let wait = if args.while_needed {
@@ -148,7 +148,7 @@ pub fn run(args: StatusArgs) -> Exit {
         };
         if wait == Wait::WhileNeeded && args.stop_pause_ms > 0 {
             // After the check, a pause would let the verdict grow stale.
-            complain(&format!("waiting: a load balancer gets {} ms to drop node {id}", args.stop_pause_ms));
+            print_error(&format!("waiting: a load balancer gets {} ms to drop node {id}", args.stop_pause_ms));
             std::thread::sleep(Duration::from_millis(args.stop_pause_ms));
         }
         return safe_to_stop::run(&args.server, id, wait);
@@ -213,17 +213,21 @@ pub fn members(client: &Client, leading: Option<&Leading>) -> Option<MemberList>
     }
 }
 
-/// Asks all nodes again and again until one leads, `until` has passed, or `go_on` returns false. Returns the last
+/// Asks all nodes again and again until one leads, `until` has passed, or `should_continue` returns false. Returns the last
 /// result.
 pub fn await_leader(
     client: &mut Client,
     until: Instant,
-    mut go_on: impl FnMut() -> bool,
+    mut should_continue: impl FnMut() -> bool,
 ) -> (ClusterStatus, Option<Leading>) {
     loop {
         let cluster_status = client.cluster_status();
         let leading = client.leading(&cluster_status);
-        if leading.is_some() || login_refusal(&cluster_status).is_some() || Instant::now() >= until || !go_on() {
+        if leading.is_some()
+            || login_refusal(&cluster_status).is_some()
+            || Instant::now() >= until
+            || !should_continue()
+        {
             return (cluster_status, leading);
         }
         Deadline::until(until).pause(LOOK_AGAIN);
@@ -239,7 +243,7 @@ pub fn login_refusal(cluster_status: &ClusterStatus) -> Option<&Error> {
 fn one_cluster(cluster_status: &ClusterStatus) -> Exit {
     let statuses = cluster_status.nodes.iter().filter_map(|seen| seen.status.as_ref().ok());
     let Some(problem) = mixed_clusters(statuses) else { return Exit::Done };
-    complain(&problem.to_string());
+    print_error(&problem.to_string());
     Exit::Refused
 }
 
@@ -248,7 +252,7 @@ fn one_cluster(cluster_status: &ClusterStatus) -> Exit {
 pub fn verdict(cluster_status: &ClusterStatus, leading: Option<&Leading>) -> Exit {
     if let Some(Leading { id, address, unreachable_because, .. }) = leading {
         if let Some(why) = unreachable_because {
-            complain(&format!(
+            print_error(&format!(
                 "node {id} leads, but can't be reached from here at {address} ({why}); the other nodes forward \
                  requests to it"
             ));
@@ -258,7 +262,7 @@ pub fn verdict(cluster_status: &ClusterStatus, leading: Option<&Leading>) -> Exi
     let is_limited = |error: &&Error| error.is(ErrorCode::RateLimited);
     let limited = cluster_status.nodes.iter().filter_map(|seen| seen.status.as_ref().err()).find(is_limited);
     if let Some(error) = login_refusal(cluster_status).or(limited) {
-        complain(&format!("{}: {}", error.code(), output::sentence(error)));
+        print_error(&format!("{}: {}", error.code(), output::sentence(error)));
         return Exit::Refused;
     }
     if cluster_status.nodes.iter().all(|seen| seen.status.is_err()) {
@@ -267,7 +271,7 @@ pub fn verdict(cluster_status: &ClusterStatus, leading: Option<&Leading>) -> Exi
             .iter()
             .any(|seen| seen.status.as_ref().is_err_and(|error| error.is(ErrorCode::TlsRequired)))
         {
-            complain(
+            print_error(
                 "tls_required: name a client's certificates with --certs DIR or RAFTKV_CERTS. With \
                  --tls-mode login, a node needs only ca.pem in that folder. A node that runs as etcd also needs a client URL \
                  on this IP address",
@@ -279,16 +283,19 @@ pub fn verdict(cluster_status: &ClusterStatus, leading: Option<&Leading>) -> Exi
             .iter()
             .any(|seen| seen.status.as_ref().is_err_and(|error| error.is(ErrorCode::NoLeader)))
         {
-            complain("no leader; without one, the nodes that answer can't tell whether this login is right");
-            complain(&quorum::step_without_status());
+            print_error("no leader; without one, the nodes that answer can't tell whether this login is right");
+            print_error(&quorum::step_without_status());
             return Exit::Refused;
         }
-        complain(why_none_is_reached(cluster_status));
+        print_error(why_none_is_reached(cluster_status));
         return Exit::Unreachable;
     }
     let reached =
         cluster_status.nodes.iter().filter(|seen| seen.status.as_ref().err().is_none_or(concerns_login)).count();
-    complain(&format!("no leader; {reached} of {} known nodes can be reached from here", cluster_status.nodes.len()));
+    print_error(&format!(
+        "no leader; {reached} of {} known nodes can be reached from here",
+        cluster_status.nodes.len()
+    ));
     Exit::Refused
 }
 

@@ -7,7 +7,7 @@ use raftkv_health::next_step::{LAST_RESORT, NextStep, NodeAnswer, ROOT_LOGIN_ADV
 use serde_json::Value;
 
 use super::storage::Stored;
-use crate::output::complain;
+use crate::output::print_error;
 
 /// For nodes that run, but can't check a login.
 pub fn step_without_status() -> String {
@@ -51,7 +51,7 @@ pub fn add_to(cluster_status: &mut Value, step: Option<&NextStep>) {
 
 pub fn tell(step: Option<&NextStep>) {
     if let Some(step) = step {
-        complain(&format!("next step: {step}"));
+        print_error(&format!("next step: {step}"));
     }
 }
 

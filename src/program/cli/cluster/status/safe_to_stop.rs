@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::{CATCH_UP, LOOK_AGAIN};
 use crate::arguments::client::ServerArgs;
-use crate::output::{complain, emit, emit_json};
+use crate::output::{emit, emit_json, print_error};
 use crate::{Exit, output};
 
 const CONNECT_AGAIN: Duration = Duration::from_secs(1);
@@ -54,7 +54,7 @@ pub fn run(server: &ServerArgs, id: NodeId, wait: Wait) -> Exit {
                 if wait == Wait::WhileNeeded =>
             {
                 if !std::mem::replace(&mut has_explained, true) {
-                    complain(&format!("waiting: {why}"));
+                    print_error(&format!("waiting: {why}"));
                 }
                 thread::sleep(CONNECT_AGAIN);
             }
@@ -76,7 +76,7 @@ pub fn run(server: &ServerArgs, id: NodeId, wait: Wait) -> Exit {
         (true, _) => emit_json(&json!({ "id": id.get(), "safe_to_stop": is_safe, "reason": why })),
         (false, true) => emit(format!("{why}\n").as_bytes()),
         (false, false) => {
-            complain(&why);
+            print_error(&why);
             Exit::Done
         }
     };

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::rejoins::Rejoins;
 use super::{compatibility, history, leadership, notices};
-use crate::output::complain;
+use crate::output::print_error;
 use crate::output::readable::Style;
 use crate::output::table::aligned;
 
@@ -63,7 +63,7 @@ pub fn mark_withheld(status: &mut Value) {
 impl Stored<'_> {
     pub fn tell_denial(&self) {
         if self.is_denied {
-            complain("the problems and the storage of the nodes are not shown, because they need the role monitor");
+            print_error("the problems and the storage of the nodes are not shown, because they need the role monitor");
         }
     }
 

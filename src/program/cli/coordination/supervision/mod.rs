@@ -33,7 +33,7 @@ use watchdog::{Deadlines, Helpers, Supervision, Watchdog};
 use super::user_command;
 use crate::Exit;
 use crate::input::interrupt::{self, Interrupt};
-use crate::output::complain;
+use crate::output::print_error;
 
 /// How often this process passes the deadlines and its own signals on.
 const RENEW_EVERY: Duration = Duration::from_millis(40);
@@ -145,11 +145,11 @@ impl<'a> Supervisor<'a> {
             if let Ok(status) = ended.recv_timeout(RENEW_EVERY) {
                 return status.map_err(|error| broken(&error));
             }
-            self.pass_on(job, CommandState::Running);
+            self.forward_signals(job, CommandState::Running);
             let is_stopping = self.interrupt.is_set() && !job.has_lease() && !is_killed;
             if is_stopping && stopped_at.get_or_insert_with(Instant::now).elapsed() >= STOP_WITHIN {
                 is_killed = true;
-                complain(&format!(
+                print_error(&format!(
                     "the command gets SIGKILL: it still runs {} after the signal",
                     time_text(STOP_WITHIN)
                 ));
@@ -161,7 +161,7 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    fn pass_on(&mut self, job: &Job<'_>, state: CommandState) {
+    fn forward_signals(&mut self, job: &Job<'_>, state: CommandState) {
         self.watchdog.renew(job.deadlines());
         for signal in self.watchdog.terminal_signals() {
             job.notify(JobEvent::Signal(signal));
@@ -181,7 +181,7 @@ impl<'a> Supervisor<'a> {
     fn offer_terminal(&mut self, job: &Job<'_>) -> bool {
         if job.has_lease() {
             let held = if matches!(job, Job::Registered(_)) { "key" } else { "lock" };
-            complain(&format!(
+            print_error(&format!(
                 "the command waits for the terminal, and keeps the {held}; it gets the terminal only in the foreground, and not in a \
                  pipeline; SIGINT or Ctrl-C ends it",
             ));
@@ -191,7 +191,9 @@ impl<'a> Supervisor<'a> {
         if self.watchdog.has_terminal() {
             self.watchdog.signal_group(Signal::CONT);
         } else {
-            complain("the command waits for the terminal; it gets the terminal only in the foreground; SIGINT ends it");
+            print_error(
+                "the command waits for the terminal; it gets the terminal only in the foreground; SIGINT ends it",
+            );
         }
         self.watchdog.has_terminal()
     }
@@ -199,14 +201,14 @@ impl<'a> Supervisor<'a> {
     /// Leaves only SIGKILL to the caller.
     fn end_helpers(&mut self, job: &Job<'_>) {
         let Some(helpers) = self.await_helpers(job, HELPERS_WITHIN) else { return };
-        complain(&format!(
+        print_error(&format!(
             "the command has left processes, which get SIGTERM after {}: {helpers}; end the command with wait, or start a \
              daemon with setsid",
             time_text(HELPERS_WITHIN)
         ));
         self.watchdog.signal_group(Signal::TERM);
         if let Some(helpers) = self.await_helpers(job, KILL_AFTER) {
-            complain(&format!("processes of the command have ignored SIGTERM, and get SIGKILL: {helpers}"));
+            print_error(&format!("processes of the command have ignored SIGTERM, and get SIGKILL: {helpers}"));
         }
     }
 
@@ -221,7 +223,7 @@ impl<'a> Supervisor<'a> {
                 _ => {}
             }
             std::thread::sleep(began.elapsed().min(RENEW_EVERY));
-            self.pass_on(job, CommandState::Ended);
+            self.forward_signals(job, CommandState::Ended);
         }
     }
 }
@@ -251,7 +253,7 @@ impl Job<'_> {
 
 impl CommandEnd {
     /// The terminal has told only the command's group about Ctrl-C. This process and a script around it must end too.
-    pub fn pass_on_ctrl_c(&self) {
+    pub fn reraise_ctrl_c(&self) {
         if self.was_ctrl_c {
             let _ = kill_current_process_group(Signal::INT);
             interrupt::end_by(SIGINT);
@@ -266,7 +268,7 @@ fn listed(helpers: &[String]) -> String {
 }
 
 fn broken(error: &io::Error) -> Exit {
-    complain(&format!("the command can't be supervised: {error}"));
+    print_error(&format!("the command can't be supervised: {error}"));
     Exit::Refused
 }
 

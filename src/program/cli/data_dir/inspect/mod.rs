@@ -21,7 +21,7 @@ use crate::Exit;
 use crate::output::progress::Progress;
 use crate::output::readable::Style;
 use crate::output::table::{aligned, or_dash};
-use crate::output::{complain, emit, emit_json};
+use crate::output::{emit, emit_json, print_error};
 
 /// Shows what the data directory of a stopped node holds, and where it is damaged
 #[derive(Args, Debug)]
@@ -76,7 +76,7 @@ impl FromStr for Indexes {
 
 pub fn run(args: &InspectArgs) -> Exit {
     look(args).unwrap_or_else(|error| {
-        complain(&error.to_string());
+        print_error(&error.to_string());
         Exit::Usage
     })
 }
@@ -96,7 +96,7 @@ fn look(args: &InspectArgs) -> Result<Exit, OpenError> {
             let all = LogIndex::ZERO..=LogIndex(u64::MAX);
             let listed = entries::list(&found, &directory, indexes.as_ref().map_or(&all, |indexes| &indexes.0), args)?;
             directory.check()?;
-            found.damage.iter().for_each(|damage| complain(&damage.location_and_cause()));
+            found.damage.iter().for_each(|damage| print_error(&damage.location_and_cause()));
             listed
         }
         None if args.json => emit_json(&json(&found)),

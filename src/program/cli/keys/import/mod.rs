@@ -48,7 +48,7 @@ use crate::failure::{Failure, run_interruptible};
 use crate::folder::import::{FolderImport, FolderImportArgs};
 use crate::input::interrupt::Interrupt;
 use crate::output::progress::{Progress, Waiting};
-use crate::output::{complain, emit, emit_json};
+use crate::output::{emit, emit_json, print_error};
 use crate::{Exit, output};
 
 /// How often a wait for input checks for Ctrl-C.
@@ -178,11 +178,11 @@ fn import_text(args: &ImportArgs) -> Exit {
             emit_json(&object).max(Exit::from(&stop.error))
         }
         (Err(stop), false) => {
-            complain(&import.describe(&stop));
+            print_error(&import.describe(&stop));
             Exit::from(&stop.error)
         }
     };
-    interrupt.pass_on();
+    interrupt.reraise();
     exit
 }
 
@@ -286,7 +286,7 @@ impl Import<'_> {
         self.send()?;
         self.refuse_shortening(&put)?;
         let line = put.position.line;
-        complain(&format!(
+        print_error(&format!(
             "line {line} has no line end; if the input is a cut export, its value is cut, and keys are missing"
         ));
         self.take(put)
@@ -359,7 +359,7 @@ impl Import<'_> {
 fn open(path: Option<&Path>) -> io::Result<File> {
     let Some(path) = path.filter(|path| *path != Path::new("-")) else {
         if io::stdin().is_terminal() {
-            complain("reading from the terminal; write lines like PUT key value, and end with Ctrl-D");
+            print_error("reading from the terminal; write lines like PUT key value, and end with Ctrl-D");
         }
         return Ok(File::from(io::stdin().as_fd().try_clone_to_owned()?));
     };

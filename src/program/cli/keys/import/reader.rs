@@ -83,7 +83,7 @@ impl Reader<'_> {
         if self.valueless.as_ref().is_some_and(|held| held.len() > 1) {
             return self.input.refuse(KEYS_ONLY);
         }
-        self.pass_on_valueless()
+        self.emit_valueless()
     }
 
     fn read_line(&mut self, line: Bytes) -> Result<(), ImportError> {
@@ -123,7 +123,7 @@ impl Reader<'_> {
         }
         self.shape.add_put(line, &key, &value);
         let operation = self.rules.operation(key, value).map_err(|error| self.input.stop(error))?;
-        self.pass_on_valueless()?;
+        self.emit_valueless()?;
         let position = InputPosition { line: number, skip: number };
         self.input.push(Put { position, operation, may_be_cut: verdict == InputCompleteness::PerhapsCut })
     }
@@ -167,8 +167,8 @@ impl Reader<'_> {
 
     /// Reads an array after its opening bracket.
     fn read_elements(&mut self, scanner: &mut Scanner, within: Within, skip: u64) -> Result<(), ImportError> {
-        let mut goes_on = !scanner.take(b']', self.input)?;
-        while goes_on {
+        let mut has_next = !scanner.take(b']', self.input)?;
+        while has_next {
             let next = scanner.peek(self.input)?;
             if next == b']' {
                 return self.input.refuse("no valid JSON: a comma follows the last element of the array");
@@ -179,7 +179,7 @@ impl Reader<'_> {
             let line = self.input.line();
             let text = scanner.value(self.input)?;
             self.take(&parse(&text, line)?, within, InputPosition { line, skip })?;
-            goes_on = scanner.goes_on(b']', self.input)?;
+            has_next = scanner.has_next(b']', self.input)?;
         }
         Ok(())
     }
@@ -188,9 +188,9 @@ impl Reader<'_> {
     fn read_fields(&mut self, scanner: &mut Scanner, skip: u64) -> Result<Vec<u8>, ImportError> {
         let mut text = b"{".to_vec();
         scanner.take(b'{', self.input)?;
-        let mut goes_on = !scanner.take(b'}', self.input)?;
+        let mut has_next = !scanner.take(b'}', self.input)?;
         let mut has_key = false;
-        while goes_on {
+        while has_next {
             let name = scanner.value(self.input)?;
             if !scanner.take(b':', self.input)? {
                 return self.input.refuse("no valid JSON: a field needs a name in quotes and a colon");
@@ -205,8 +205,8 @@ impl Reader<'_> {
             if text.len() + name.len() + value.len() > RECORD_BYTES_MAX {
                 return Err(ImportError::too_long(skip + 1));
             }
-            goes_on = scanner.goes_on(b'}', self.input)?;
-            text.extend([&name[..], b":", &value, if goes_on { b"," } else { b"" }].concat());
+            has_next = scanner.has_next(b'}', self.input)?;
+            text.extend([&name[..], b":", &value, if has_next { b"," } else { b"" }].concat());
         }
         text.push(b'}');
         Ok(text)
@@ -229,11 +229,11 @@ impl Reader<'_> {
             held.push(put);
             return if held.len() > VALUELESS_MAX { self.input.refuse(KEYS_ONLY) } else { Ok(()) };
         }
-        self.pass_on_valueless()?;
+        self.emit_valueless()?;
         self.input.push(put)
     }
 
-    fn pass_on_valueless(&mut self) -> Result<(), ImportError> {
+    fn emit_valueless(&mut self) -> Result<(), ImportError> {
         self.valueless.take().into_iter().flatten().try_for_each(|put| self.input.push(put))
     }
 }

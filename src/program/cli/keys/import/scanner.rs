@@ -62,7 +62,7 @@ impl Scanner {
     }
 
     /// Takes the comma after an element, or `closing`. Returns whether another element follows.
-    pub fn goes_on(&mut self, closing: u8, input: &mut Input) -> Result<bool, ImportError> {
+    pub fn has_next(&mut self, closing: u8, input: &mut Input) -> Result<bool, ImportError> {
         if self.take(closing, input)? {
             return Ok(false);
         }

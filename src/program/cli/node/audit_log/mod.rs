@@ -73,7 +73,7 @@ impl AuditLog {
         let last_index = match first_attempt.recv_timeout(OPEN_AWAITED_MAX).unwrap_or_else(hangs) {
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
                 let path = path.display();
-                output::complain(&format!(
+                output::print_error(&format!(
                     "warning: the lines of the audit log {path} wait in memory, because {error}"
                 ));
                 LogIndex::ZERO

@@ -29,7 +29,7 @@ use super::options_error::OptionsError;
 use crate::Exit;
 use crate::arguments::shell_syntax::ShellSyntax;
 use crate::output::table::aligned;
-use crate::output::{complain, emit, emit_json};
+use crate::output::{emit, emit_json, print_error};
 use raftkv_args::invisible::Invisible;
 
 pub const VARIABLE_PREFIX: &str = "RAFTKV_NODE_";
@@ -124,7 +124,7 @@ impl Sourced {
             self.values = self.values.iter().map(|value| folder.join(value).into()).collect();
         }
         if let Some(cause) = invisible {
-            complain(&format!("warning: {cause}{}", self.caution(name)));
+            print_error(&format!("warning: {cause}{}", self.caution(name)));
         }
         self.check_syntax(name)?;
         Ok(self)
@@ -140,7 +140,7 @@ impl Sourced {
         if names_path && !exists && syntax.misplaces_a_path() {
             return Err(cause);
         }
-        complain(&format!("warning: {cause}. The node takes the value literally{}", self.caution(name)));
+        print_error(&format!("warning: {cause}. The node takes the value literally{}", self.caution(name)));
         Ok(())
     }
 
@@ -181,7 +181,7 @@ impl Sources {
             sources.add(file::read(Path::new(&config.values[0]))?)?;
         }
         if let Some(hold) = sources.0.get("compatible-with").filter(|hold| hold.source != HOLD_VARIABLE) {
-            complain(&format!(
+            print_error(&format!(
                 "warning: {}: older versions refuse compatible-with, so remove it before you go back; they ignore the \
                  variable {HOLD_VARIABLE}",
                 hold.source
@@ -264,9 +264,9 @@ pub fn run(args: &ConfigArgs, sources: &Sources) -> Exit {
     if let ConfigVerb::Check(_) = args.verb {
         rows.retain(|(name, ..)| sources.0.contains_key(name));
         match warnings(&shown.node) {
-            Ok(warnings) => warnings.iter().for_each(|warning| complain(&format!("warning: {warning}"))),
+            Ok(warnings) => warnings.iter().for_each(|warning| print_error(&format!("warning: {warning}"))),
             Err(error) => {
-                complain(&sources.explain(error));
+                print_error(&sources.explain(error));
                 return Exit::NodeConfiguration;
             }
         }

@@ -6,8 +6,8 @@ use raftkv_api::release::HOLD_VARIABLE;
 
 use super::{Sourced, Sources, VARIABLE_PREFIX, is_list, options, partial};
 use crate::arguments::shell_syntax::ShellSyntax;
-use crate::arguments::variables::{Spelling, foreign_variables, invisible_in_name, is_passed_on, near_miss};
-use crate::output::complain;
+use crate::arguments::variables::{Spelling, foreign_variables, invisible_in_name, is_in_arguments, near_miss};
+use crate::output::print_error;
 
 /// Names that users of other stores try, and the options that they mean.
 const GUESSES: [(&str, &str); 4] = [("port", "listen"), ("bind", "listen"), ("data", "data-dir"), ("dir", "data-dir")];
@@ -56,17 +56,17 @@ pub fn check_names(arguments: &[OsString]) -> Result<(), String> {
         let advice = match meant {
             Some(meant) if meant == variable => continue,
             Some(HOLD_VARIABLE)
-                if std::env::var_os(HOLD_VARIABLE).is_none() && !is_passed_on(&value, HOLD_VARIABLE, arguments) =>
+                if std::env::var_os(HOLD_VARIABLE).is_none() && !is_in_arguments(&value, HOLD_VARIABLE, arguments) =>
             {
                 let cause = invisible_in_name(&variable);
                 return Err(format!("{variable} would hold no upgrade{cause}; name it {HOLD_VARIABLE}, or unset it"));
             }
-            Some(meant) if is_for_node || !is_passed_on(&value, meant, arguments) => format!("a node reads {meant}"),
+            Some(meant) if is_for_node || !is_in_arguments(&value, meant, arguments) => format!("a node reads {meant}"),
             None if is_for_node => "raftkv manual configuration has the names".to_string(),
             _ => continue,
         };
         let cause = invisible_in_name(&variable);
-        complain(&format!("warning: {variable} is no option of a node, and has no effect{cause}; {advice}"));
+        print_error(&format!("warning: {variable} is no option of a node, and has no effect{cause}; {advice}"));
     }
     Ok(())
 }

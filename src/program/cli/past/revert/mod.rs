@@ -22,7 +22,7 @@ use crate::Exit;
 use crate::arguments::client::TransferArgs;
 use crate::backup::key_args::KeyArgs;
 use crate::input::confirmation;
-use crate::output::complain;
+use crate::output::print_error;
 use crate::output::progress::Progress;
 use crate::when::When;
 
@@ -208,7 +208,7 @@ fn carry_out(mut plan: RevertPlan, client: &mut Client, report: &mut RevertRepor
         return Err(failure);
     }
     if let Err(error) = std::fs::remove_file(&plan.path) {
-        complain(&format!("the plan {name} is complete, but can't be removed: {error}"));
+        print_error(&format!("the plan {name} is complete, but can't be removed: {error}"));
     }
     let reverted = plan.steps - plan.progress.left_alone;
     Ok(report.finish(reverted, plan.left_out + plan.progress.left_alone))

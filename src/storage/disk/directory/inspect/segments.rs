@@ -268,7 +268,7 @@ impl Segments {
                     Ok(_) | Err(OpenError::Damaged(_)) => break,
                     Err(error) => return Err(error),
                 };
-                if self.pass_on(&row.name, batch, range, on_entry).is_break() {
+                if self.visit_entries(&row.name, batch, range, on_entry).is_break() {
                     return Ok(());
                 }
             }
@@ -276,7 +276,7 @@ impl Segments {
         Ok(())
     }
 
-    fn pass_on(
+    fn visit_entries(
         &self,
         file: &str,
         batch: WalkedBatch,

@@ -230,7 +230,7 @@ impl Walk {
         for sequence in origin.segment..=self.last {
             let mut window = self.open(sequence)?;
             let offset = if sequence == origin.segment { origin.offset } else { SEGMENT_HEADER_BYTES };
-            if let Some(head) = survey.go_on(&mut window, offset, &mut self.claims)? {
+            if let Some(head) = survey.advance(&mut window, offset, &mut self.claims)? {
                 return Ok(Some(head));
             }
         }
@@ -308,7 +308,7 @@ impl Walk {
         }
         let written = BatchSummary { run: header.run, incarnation: tag.incarnation };
         let records = records.into_iter().map(Salvaged::Intact).collect();
-        Ok(WalkStep::Batch(self.go_on(written, records, true)))
+        Ok(WalkStep::Batch(self.advance(written, records, true)))
     }
 
     /// Takes the remains of the expected batch, whose content and location are known.
@@ -323,10 +323,10 @@ impl Walk {
             return Err(Damage::at(segment_name(location.segment), location.offset, what).into());
         };
         let records = payload.salvage(&written.run);
-        Ok(WalkStep::Batch(self.go_on(written, records, false)))
+        Ok(WalkStep::Batch(self.advance(written, records, false)))
     }
 
-    fn go_on(&mut self, written: BatchSummary, records: Vec<Salvaged>, is_whole: bool) -> WalkedBatch {
+    fn advance(&mut self, written: BatchSummary, records: Vec<Salvaged>, is_whole: bool) -> WalkedBatch {
         let extent = written.run.extent();
         let location = BatchLocation { segment: self.at.segment, offset: self.at.offset, batch: self.batch, extent };
         let previous = self.previous.replace(written);

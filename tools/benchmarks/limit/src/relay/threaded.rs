@@ -86,7 +86,7 @@ impl Consensus {
         let reports = input.clone();
         let report = move |durable| reports.send(ToConsensus::Synced(durable)).map_err(io::Error::other);
         let fsync = Fsync::start(file, syncs, report)?;
-        super::spawn("consensus", move || pass_on(Quorum::new(followers), &inbox, &fsync, &to_net, &waker))?;
+        super::spawn("consensus", move || run_consensus(Quorum::new(followers), &inbox, &fsync, &to_net, &waker))?;
         Ok(Consensus { input, output })
     }
 
@@ -99,7 +99,7 @@ impl Consensus {
 }
 
 /// The consensus thread. It takes all waiting messages, and then wakes the net thread once if that thread has work.
-fn pass_on(
+fn run_consensus(
     mut quorum: Quorum,
     inbox: &Receiver<ToConsensus>,
     fsync: &Fsync,

@@ -217,6 +217,6 @@ fn a_repair_that_waited_for_space_does_not_write_into_a_reused_file() {
     disk.refuse_writes(1, 1, 0);
     log.opened.repairer.take(Vec::new(), vec![first.clone()], vec![(first, BLOCK as u64)]).unwrap();
     (0..3).for_each(|_| log.round(1).unwrap());
-    log.opened.repairer.go_on().unwrap();
+    log.opened.repairer.resume().unwrap();
     check_start(&disk, log.last(), "after the repair");
 }

@@ -10,24 +10,24 @@ use crate::wal::WalEvent;
 
 impl Consensus {
     /// Tells a snapshot in progress about each trim of the history, so that it does not write the trimmed versions.
-    pub(super) fn report_trim(&mut self, exits: &mut impl EventSink) {
+    pub(super) fn report_trim(&mut self, outbox: &mut impl EventSink) {
         if let Some(reported) = &mut self.reported_trim
             && let Some((applied, trimmed)) = self.replica.applied_trim()
             && trimmed > *reported
         {
             *reported = trimmed;
-            exits.to_background(BackgroundEvent::HistoryTrimmed { applied, trimmed });
+            outbox.to_background(BackgroundEvent::HistoryTrimmed { applied, trimmed });
         }
     }
 
     /// Passes the effects of a turn on. The wal comes first, because the disk takes longest. The network then works in
     /// parallel with the disk.
-    pub(super) fn pass_on(&mut self, exits: &mut impl EventSink) {
+    pub(super) fn dispatch_effects(&mut self, outbox: &mut impl EventSink) {
         let effects = &mut self.effects;
         self.replica.finish_audit(effects);
         if !effects.raft.persists.is_empty() {
             let persists = std::mem::take(&mut effects.raft.persists);
-            exits.to_wal(WalEvent::Persist { persists });
+            outbox.to_wal(WalEvent::Persist { persists });
         }
         if let Some(members) = effects.known_members.take() {
             effects.net.push(ToNet::SetMembers { members });
@@ -35,32 +35,32 @@ impl Consensus {
         effects.members = None;
         if let Some(cluster) = effects.record_cluster.take() {
             effects.net.push(ToNet::SetClusterId { cluster });
-            exits.to_background(BackgroundEvent::RecordCluster { cluster });
+            outbox.to_background(BackgroundEvent::RecordCluster { cluster });
         }
         if !effects.net.is_empty() {
-            exits.to_net(&mut effects.net);
+            outbox.to_net(&mut effects.net);
         }
         if let Some(job) = effects.password_job.take() {
-            exits.to_passwords(job);
+            outbox.to_passwords(job);
         }
         if let Some(job) = effects.script_job.take() {
-            exits.to_scripts(job);
+            outbox.to_scripts(job);
         }
         if !effects.audit.is_empty() {
-            exits.to_audit(std::mem::take(&mut effects.audit));
+            outbox.to_audit(std::mem::take(&mut effects.audit));
         }
-        pass_to_background(&self.replica, effects, exits);
+        pass_to_background(&self.replica, effects, outbox);
         if !effects.raft.role_changes.is_empty() {
             effects.raft.role_changes.clear();
-            exits.role_changed();
+            outbox.role_changed();
         }
     }
 }
 
 #[inline]
-fn pass_to_background(replica: &Replica, effects: &mut Effects, exits: &mut impl EventSink) {
+fn pass_to_background(replica: &Replica, effects: &mut Effects, outbox: &mut impl EventSink) {
     if let Some(conflict) = effects.raft.conflict.take() {
-        exits.to_background(BackgroundEvent::MarkConflict(conflict));
+        outbox.to_background(BackgroundEvent::MarkConflict(conflict));
     }
     take_each(&mut effects.raft.fetches, |fetch| {
         let event = if replica.is_only_for_learners(fetch) {
@@ -68,59 +68,59 @@ fn pass_to_background(replica: &Replica, effects: &mut Effects, exits: &mut impl
         } else {
             BackgroundEvent::Fetch
         };
-        exits.to_background(event(fetch));
+        outbox.to_background(event(fetch));
     });
     if !effects.raft.refilled.is_empty() {
-        exits.to_background(BackgroundEvent::Repair { entries: std::mem::take(&mut effects.raft.refilled) });
+        outbox.to_background(BackgroundEvent::Repair { entries: std::mem::take(&mut effects.raft.refilled) });
     }
     if let Some(at_least) = effects.snapshot_wanted.take() {
-        exits.to_background(BackgroundEvent::SnapshotWanted { at_least });
+        outbox.to_background(BackgroundEvent::SnapshotWanted { at_least });
     }
     take_each(&mut effects.node_requests, |(number, request)| {
-        exits.to_background(BackgroundEvent::Request { number, request });
+        outbox.to_background(BackgroundEvent::Request { number, request });
     });
     if let Some(state) = effects.frozen.take() {
-        exits.to_background(BackgroundEvent::WriteSnapshot(Box::new(state)));
+        outbox.to_background(BackgroundEvent::WriteSnapshot(Box::new(state)));
     }
     if std::mem::take(&mut effects.is_snapshot_awaited) {
-        exits.to_background(BackgroundEvent::SnapshotAwaited);
+        outbox.to_background(BackgroundEvent::SnapshotAwaited);
     }
     if std::mem::take(&mut effects.is_history_refilled) {
-        exits.to_background(BackgroundEvent::HistoryRefilled);
+        outbox.to_background(BackgroundEvent::HistoryRefilled);
     }
     if std::mem::take(&mut effects.are_copies_costly) {
-        exits.to_background(BackgroundEvent::CopiesCostly);
+        outbox.to_background(BackgroundEvent::CopiesCostly);
     }
     if let Some(last) = effects.raft.log_begins_after.take() {
-        exits.to_background(BackgroundEvent::DropLog { last });
+        outbox.to_background(BackgroundEvent::DropLog { last });
     }
     if let Some(right_until) = effects.raft.right_until.take() {
-        exits.to_background(BackgroundEvent::StateIsWrong { right_until });
+        outbox.to_background(BackgroundEvent::StateIsWrong { right_until });
     }
     take_each(&mut effects.raft.snapshot_reads, |wanted| {
         if wanted.offset == 0 {
             let space = replica.short_of_space().find(|(node, _)| *node == wanted.to).map(|(_, space)| space);
-            exits.to_background(BackgroundEvent::ReceiverSpace { peer: wanted.to, space: space.unwrap_or_default() });
+            outbox.to_background(BackgroundEvent::ReceiverSpace { peer: wanted.to, space: space.unwrap_or_default() });
         }
-        exits.to_background(BackgroundEvent::ReadSnapshot(wanted));
+        outbox.to_background(BackgroundEvent::ReadSnapshot(wanted));
     });
     take_each(&mut effects.raft.useless_transfers, |transfer| {
-        exits.to_background(BackgroundEvent::ForgetParts { transfer });
+        outbox.to_background(BackgroundEvent::ForgetParts { transfer });
     });
     take_each(&mut effects.raft.snapshot_parts, |(transfer, part)| {
-        exits.to_background(BackgroundEvent::StorePart { transfer, part });
+        outbox.to_background(BackgroundEvent::StorePart { transfer, part });
     });
     if let Some(old) = effects.replaced.take() {
-        exits.to_background(BackgroundEvent::FreeState(old));
+        outbox.to_background(BackgroundEvent::FreeState(old));
     }
     if std::mem::take(&mut effects.scrub) {
-        exits.to_background(BackgroundEvent::Scrub);
+        outbox.to_background(BackgroundEvent::Scrub);
     }
     if std::mem::take(&mut effects.raft.cleared) {
-        exits.to_background(BackgroundEvent::ClearMark);
+        outbox.to_background(BackgroundEvent::ClearMark);
     }
     // A measurement must follow the other work of its turn.
-    take_each(&mut effects.reclaim_tasks, |task| exits.to_background(BackgroundEvent::Reclaim(task)));
+    take_each(&mut effects.reclaim_tasks, |task| outbox.to_background(BackgroundEvent::Reclaim(task)));
 }
 
 /// Empties `list` into `take`. The lists are nearly always empty, and the check costs less than a drain of an empty

@@ -6,11 +6,11 @@ use raftkv_redis::{Support, support_of};
 use super::Instead::{Noted, Nothing, Translate, Use};
 use super::options::NO_SECRET_ARGUMENTS;
 use super::typed::{Origin, Typed};
-use super::{Habit, PROGRAM, Suggestion, as_own_command};
+use super::{ForeignCommand, PROGRAM, Suggestion, as_own_command};
 
 const ABOUT_DATABASES: &str = "raftkv list also has the keys of Redis's other databases; see raftkv manual redis";
 
-pub const HABITS: &[Habit] = &[
+pub const COMMANDS: &[ForeignCommand] = &[
     ("set REST", Translate(set)),
     ("setnx KEY VALUE", Use("put --if-absent {KEY} {VALUE}")),
     ("setex KEY TIME VALUE", Use("put --ttl {TIME}s {KEY} {VALUE}")),
@@ -114,7 +114,7 @@ pub const HABITS: &[Habit] = &[
     ),
 ];
 
-/// For a command line that no habit matches.
+/// For a command line that no foreign command matches.
 pub fn without_equivalent(typed: &mut Typed) -> Vec<Suggestion> {
     let Some(name) = typed.words.first().map(|name| name.to_uppercase()) else {
         if typed.take_flag("-v") {

@@ -6,11 +6,11 @@ use super::Instead::{Noted, Nothing, Translate, Use};
 use super::ids::{lease_id, member_id};
 use super::options::{NO_SECRET_ARGUMENTS, authority};
 use super::typed::{Origin, Typed};
-use super::{Habit, Suggestion, as_own_command, redis_cli};
+use super::{ForeignCommand, Suggestion, as_own_command, redis_cli};
 
 const ABOUT_IDS: &str = "raftkv takes a member's id in decimal, as raftkv member list shows it";
 
-pub const HABITS: &[Habit] = &[
+pub const COMMANDS: &[ForeignCommand] = &[
     ("get KEY END", Translate(get)),
     ("put REST", Translate(put)),
     ("del REST|unlink REST", Translate(delete)),

@@ -13,7 +13,7 @@
 //! | `options` | the options of both programs; the translation of those that all commands share |
 //! | `etcdctl`, `redis_cli` | the commands of each program |
 //! | `ids` | the hexadecimal ids of leases and members |
-//! | `prompt` | the same habits at the prompt of `raftkv client` |
+//! | `prompt` | the same foreign commands at the prompt of `raftkv client` |
 
 mod etcdctl;
 mod ids;
@@ -43,25 +43,25 @@ static PROGRAM: LazyLock<Command> = LazyLock::new(|| {
 /// The words that people type, and the answer. `|` separates several forms. A word in capitals stands for an argument.
 /// The first form that matches counts. A line with more arguments than its form gets no suggestion, unless the form ends
 /// with [`ANY_ARGUMENTS`].
-type Habit = (&'static str, Instead);
+type ForeignCommand = (&'static str, Instead);
 
 /// Stands for any number of arguments. The translation checks them itself.
 const ANY_ARGUMENTS: &str = "REST";
 
 #[derive(Clone, Copy)]
 enum Instead {
-    /// A command of raftkv. It names an argument of the habit as `{NAME}`.
+    /// A command of raftkv. It names an argument of the foreign command as `{NAME}`.
     Use(&'static str),
     /// Such a command, and how it differs.
     Noted(&'static str, &'static str),
-    /// Gets the command line without the words of the habit.
+    /// Gets the command line without the words of the foreign command.
     Translate(fn(&mut Typed) -> Vec<Suggestion>),
     /// raftkv has no such command. The text says what to do.
     Nothing(&'static str),
 }
 
 /// Words of the prompt and of other tools.
-const OTHER_HABITS: &[Habit] = &[
+const OTHER_COMMANDS: &[ForeignCommand] = &[
     ("range PREFIX", Use("list --values {PREFIX}")),
     ("count PREFIX", Use("list --count {PREFIX}")),
     ("stat KEY", Noted("get --json {KEY}", "raftkv status shows the cluster")),
@@ -80,7 +80,7 @@ const ABOUT_WATCH_COMMANDS: &str = "unlike in etcdctl, the command gets RAFTKV_K
 
 /// A command of raftkv, without the options that the user has typed for any command.
 struct Suggestion {
-    /// Tells the meanings of an ambiguous habit apart, as in "for one key".
+    /// Tells the meanings of an ambiguous foreign command apart, as in "for one key".
     purpose: Option<&'static str>,
     words: Vec<String>,
 }
@@ -99,11 +99,11 @@ impl Suggestion {
     }
 }
 
-/// The tips for `arguments`, which lack the program's name. There are none if no habit shows in them.
-pub fn tips(arguments: &[String]) -> Vec<String> {
+/// The tips for `arguments`, which lack the program's name. There are none if no foreign command shows in them.
+pub fn for_words(arguments: &[String]) -> Vec<String> {
     let mut typed = Typed::parse(arguments);
     if typed.words.first().is_some_and(|word| word.eq_ignore_ascii_case("help"))
-        && habit_of(&typed.words[1..]).is_some()
+        && find_command(&typed.words[1..]).is_some()
     {
         typed.words.remove(0);
         typed.has_foreign_syntax = true;
@@ -148,7 +148,7 @@ pub fn names_host(arguments: &[String]) -> bool {
     own_command(&other_words).is_none_or(|(_, depth)| depth < other_words.len())
 }
 
-/// A warning for a habit that raftkv accepts with another meaning.
+/// A warning for a foreign command that raftkv accepts with another meaning.
 pub fn warning(arguments: &[String]) -> Option<&'static str> {
     match arguments {
         [command, verb, name, ..]
@@ -169,7 +169,7 @@ pub fn warning(arguments: &[String]) -> Option<&'static str> {
 }
 
 fn suggest(typed: &mut Typed) -> Vec<Suggestion> {
-    let Some((form, instead)) = habit_of(&typed.words) else {
+    let Some((form, instead)) = find_command(&typed.words) else {
         if own_command(&typed.words).is_some() {
             return vec![as_own_command(typed.words.clone(), typed)];
         }
@@ -192,7 +192,7 @@ fn suggest(typed: &mut Typed) -> Vec<Suggestion> {
     }
 }
 
-/// Whether a translation can keep all `arguments` of a habit whose form has these `names`.
+/// Whether a translation can keep all `arguments` of a foreign command whose form has these `names`.
 fn has_fitting_arguments(names: &[&str], arguments: &[String]) -> bool {
     if arguments.is_empty() || names.last() == Some(&ANY_ARGUMENTS) {
         return true;
@@ -204,13 +204,13 @@ fn has_fitting_arguments(names: &[&str], arguments: &[String]) -> bool {
 }
 
 /// The form that `words` begin with, and its answer.
-fn habit_of(words: &[String]) -> Option<(&'static str, Instead)> {
+fn find_command(words: &[String]) -> Option<(&'static str, Instead)> {
     let matches = |form: &&str| {
         let mut literals = form.split(' ').filter(|word| !is_placeholder(word)).enumerate();
         literals.all(|(at, literal)| words.get(at).is_some_and(|word| word.eq_ignore_ascii_case(literal)))
     };
-    let mut habits = etcdctl::HABITS.iter().chain(redis_cli::HABITS).chain(OTHER_HABITS);
-    habits.find_map(|(forms, instead)| Some((forms.split('|').find(matches)?, *instead)))
+    let mut commands = etcdctl::COMMANDS.iter().chain(redis_cli::COMMANDS).chain(OTHER_COMMANDS);
+    commands.find_map(|(forms, instead)| Some((forms.split('|').find(matches)?, *instead)))
 }
 
 fn is_placeholder(word: &str) -> bool {

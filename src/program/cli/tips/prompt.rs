@@ -1,20 +1,20 @@
-//! Habits at the prompt of `raftkv client`, and in its scripts.
+//! Foreign commands at the prompt of `raftkv client`, and in its scripts.
 //!
-//! The line protocol names the replacements for the common verbs by itself. This module adds the habits with options or
+//! The line protocol names the replacements for the common verbs by itself. This module adds the foreign commands with options or
 //! subcommands, and those that need a command of the shell. No advice repeats a key or a value, because the errors of
 //! scripts end up in logs.
 
 use raftkv_api::{Error, ErrorCode, sentences};
 use raftkv_wire::instead_of;
 
-use super::{habit_of, is_placeholder, own_command, tips};
+use super::{find_command, for_words, is_placeholder, own_command};
 
-/// A habit shows within so many words.
+/// A foreign command shows within so many words.
 const WORDS_MAX: usize = 16;
 
-/// The verbs of a habit, all of its [`modifiers`] in alphabetical order, and the advice. A line with further modifiers has another
+/// The verbs of a foreign command, all of its [`modifiers`] in alphabetical order, and the advice. A line with further modifiers has another
 /// meaning, so it does not match.
-pub(super) const LINE_HABITS: &[(&str, &str, &str)] = &[
+pub(super) const LINE_COMMANDS: &[(&str, &str, &str)] = &[
     ("get", "--count-only --prefix", "use COUNT prefix"),
     ("get", "--keys-only --prefix", "use LIST prefix"),
     ("get", "--keys-only --limit --prefix", "use LIST prefix LIMIT n"),
@@ -63,7 +63,7 @@ const KEYWORDS: [(&str, &str); 3] = [
 
 const NO_COUNTERPART: &str = "the prompt has no exact counterpart; HELP lists the commands";
 
-/// Replaces the message of `error` if its `line` shows a habit.
+/// Replaces the message of `error` if its `line` shows a foreign command.
 pub fn improve(error: &mut Error, line: &[u8]) {
     let words = line.split(|byte| *byte == b' ').filter(|word| !word.is_empty()).take(WORDS_MAX);
     let words: Vec<String> = words.map(|word| String::from_utf8_lossy(word).to_lowercase()).collect();
@@ -79,14 +79,14 @@ pub fn improve(error: &mut Error, line: &[u8]) {
 }
 
 fn line_advice(words: &[String]) -> Option<String> {
-    let rows = || LINE_HABITS.iter().filter(|(verbs, ..)| verbs.split(' ').any(|verb| verb == words[0]));
+    let rows = || LINE_COMMANDS.iter().filter(|(verbs, ..)| verbs.split(' ').any(|verb| verb == words[0]));
     let modifiers = modifiers(words).join(" ");
     let exact = rows().find(|(_, wanted, _)| wanted.is_empty() || *wanted == modifiers).map(|(.., advice)| *advice);
     let is_foreign = !modifiers.is_empty() && rows().next().is_some();
     exact.or(is_foreign.then_some(NO_COUNTERPART)).map(str::to_string)
 }
 
-/// The options and keywords of a line, sorted. An option that is turned off counts as one that no habit has.
+/// The options and keywords of a line, sorted. An option that is turned off counts as one that no foreign command has.
 fn modifiers(words: &[String]) -> Vec<&str> {
     let keywords = KEYWORDS.iter().find(|(verb, _)| *verb == words[0]).map_or("", |(_, keywords)| *keywords);
     // The key and the value of SET may look like keywords.
@@ -109,15 +109,15 @@ fn modifiers(words: &[String]) -> Vec<&str> {
 /// The tips that the shell would get for the name of the command alone.
 fn shell_advice(words: &[String]) -> Option<String> {
     let own_length = own_command(words).map_or(0, |(_, depth)| depth);
-    let habit_length =
-        habit_of(words).map_or(0, |(form, _)| form.split(' ').filter(|word| !is_placeholder(word)).count());
-    let name = &words[..own_length.max(habit_length).max(1)];
+    let command_length =
+        find_command(words).map_or(0, |(form, _)| form.split(' ').filter(|word| !is_placeholder(word)).count());
+    let name = &words[..own_length.max(command_length).max(1)];
     if name.len() == 1 && (name[0].starts_with('-') || instead_of(name[0].as_bytes()).is_some()) {
         return None;
     }
     if name.len() == own_length {
         return Some(format!("in a shell, use: raftkv {}", name.join(" ")));
     }
-    let tip = tips(name).into_iter().next()?;
+    let tip = for_words(name).into_iter().next()?;
     Some(if sentences::is_command_tip(&tip) { format!("in a shell, {tip}") } else { tip })
 }

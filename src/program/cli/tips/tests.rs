@@ -1,4 +1,4 @@
-//! The tips for the habits of both programs.
+//! The tips for the foreign commands of both programs.
 
 use raftkv_wire::LineReader;
 
@@ -10,7 +10,7 @@ fn words(line: &str) -> Vec<String> {
 }
 
 fn tips_for(line: &str) -> Vec<String> {
-    tips(&words(line))
+    for_words(&words(line))
 }
 
 /// The commands that the tips for `line` suggest.
@@ -115,7 +115,7 @@ fn a_command_of_redis_cli_is_translated_in_any_letter_case() {
 #[test]
 fn each_command_in_the_tables_exists_with_its_options() {
     let mut parser = PROGRAM.clone();
-    for (_, instead) in etcdctl::HABITS.iter().chain(redis_cli::HABITS).chain(OTHER_HABITS) {
+    for (_, instead) in etcdctl::COMMANDS.iter().chain(redis_cli::COMMANDS).chain(OTHER_COMMANDS) {
         let (Use(template) | Noted(template, _)) = instead else { continue };
         let names = ["TIME", "AMOUNT", "LEASE", "ID", "SHELL"];
         let mut typed = Typed::parse(&words("500 1 1 1 bash"));
@@ -257,7 +257,7 @@ fn no_tip_repeats_a_password() {
 }
 
 #[test]
-fn a_mistake_without_a_habit_is_left_to_the_parser() {
+fn a_mistake_without_a_foreign_command_is_left_to_the_parser() {
     for typed in [
         "",
         "gte a",
@@ -274,13 +274,13 @@ fn a_mistake_without_a_habit_is_left_to_the_parser() {
 }
 
 #[test]
-fn a_habit_that_raftkv_accepts_with_another_meaning_gets_a_warning() {
+fn a_foreign_command_that_raftkv_accepts_with_another_meaning_gets_a_warning() {
     assert!(warning(&words("user add ada:secret")).is_some() && warning(&words("client LIST")).is_some());
     assert!(warning(&words("user add ada")).is_none() && warning(&words("client a:5001")).is_none());
 }
 
 #[test]
-fn only_a_host_turns_a_request_for_help_into_a_habit() {
+fn only_a_host_turns_a_request_for_help_into_a_foreign_command() {
     for line in ["-h a", "-h a set k v", "put -h a k v", "put k v -h a", "-h node get k"] {
         assert!(names_host(&words(line)), "{line}");
     }
@@ -291,7 +291,7 @@ fn only_a_host_turns_a_request_for_help_into_a_habit() {
 
 #[test]
 fn each_line_that_the_prompt_suggests_is_valid() {
-    for (.., advice) in prompt::LINE_HABITS.iter().filter(|(.., advice)| !advice.starts_with("use TXN")) {
+    for (.., advice) in prompt::LINE_COMMANDS.iter().filter(|(.., advice)| !advice.starts_with("use TXN")) {
         let Some(form) = advice.strip_prefix("use ").and_then(|rest| rest.split([',', ';']).next()) else { continue };
         let line = form.replace(" revision", " 1").replace(" id", " 1").replace(" n", " 1");
         assert!(LineReader::default().read(line.as_bytes()).is_ok(), "{line}");

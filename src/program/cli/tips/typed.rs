@@ -21,7 +21,7 @@ pub struct Typed {
     pub origin: Origin,
     /// The line has `--cert`. Only then does `--key` name a file.
     pub has_certificate: bool,
-    /// The words of the habit, once it is known.
+    /// The words of the foreign command, once it is known.
     pub command: Vec<String>,
     /// The other words that are no options.
     pub words: Vec<String>,
