@@ -219,7 +219,7 @@ guards! {
     /// A background job rests only briefly, even if its last step has waited for a hanging disk.
     RestCapped,
     /// A node that has met a second history still knows that after a restart.
-    ConflictMarked,
+    ConflictRecorded,
     /// A new segment's name is made durable.
     NameSynced,
     /// A node starts although the log ends in an unfinished write.
@@ -265,7 +265,7 @@ guards! {
     /// The rest of a batch that was cut is removed from the disk.
     CutZeroed,
     /// Each use of a reused segment ends its sectors with another mark than the previous use.
-    SectorMarkAlternates,
+    SectorPhaseAlternates,
     /// A sector of a reused segment counts as unwritten only if it is valid for the recorded previous use.
     PreviousUseChecked,
     /// Before a segment is reused, its damaged sectors and the sectors of its older uses are zeroed.
@@ -275,7 +275,7 @@ guards! {
     /// A damaged segment counts as unused only if an unwritten block excludes a batch at its beginning.
     UnusedSegmentProven,
     /// The possible damage is marked before a repair begins.
-    MarkFirst,
+    SuspectFileFirst,
     /// A node with another data directory does not count in quorums under its old id.
     OtherInstanceUncounted,
     /// A node that has lost the list of the members does not stand for election.

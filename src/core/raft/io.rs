@@ -13,8 +13,8 @@
 //!     for e in out.committed { kv.apply(e) }               // in order, each exactly once since the start
 //!     for f in out.fetches   { background.read(f) }        // in any order; DiskEvent::Fetched has the entries
 //!     for e in out.refilled  { background.repair(e) }      // DiskEvent::Repaired follows once the entry is durable
-//!     if out.cleared         { background.clear_mark() }   // the log is complete again
-//!     if out.conflict        { background.mark_conflict() }        // two histories exist
+//!     if out.cleared         { background.remove_suspect_file() }   // the log is complete again
+//!     if out.conflict        { background.record_conflict() }      // two histories exist
 //!     if out.snapshot_is_due { background.write(kv.freeze()) }     // DiskEvent::SnapshotTaken
 //!     if out.log_begins_after { background.drop_log() }            // old segments and snapshots
 //!     if out.right_until     { background.remove_snapshots() }     // those of a wrong state
@@ -48,7 +48,7 @@
 //!    not read the messages of that time. Send the next tick at once while [`super::Raft::has_undelivered`] is true: one
 //!    step hands out a bounded number of bytes. A driver without open requests may postpone a tick until
 //!    [`super::Raft::idle_until`], if it then calls [`super::Raft::on_tick_postponed`].
-//! 8. Send `Damaged` only after the mark of the damaged directory is durable. Remove the mark only on `cleared`. Send
+//! 8. Send `Damaged` only after the suspect file is durable. Remove the suspect file only on `cleared`. Send
 //!    `Space` whenever the free space on the disk reaches another level.
 //! 9. After `adopted`, the old state must not be read. A persist of the same step has `install`. Once the wal has
 //!    installed that snapshot, load its state, and then send `StateLoaded`.
@@ -120,7 +120,7 @@ impl Recovered {
 /// The damage that recovery found in the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogDamage {
-    /// The directory has the mark: the disk lost something, and the repair is not complete.
+    /// The directory has the suspect file: the disk lost something, and the repair is not complete.
     pub suspect: bool,
     /// The log may have had more entries after its last one.
     pub end_uncertain: bool,
@@ -251,7 +251,7 @@ pub struct Outputs {
     pub fetches: Vec<Fetch>,
     /// Entries that the disk has lost, to be written back in their old positions.
     pub refilled: Vec<Entry>,
-    /// No entry is missing, and the end of the log is certain. The driver can remove the mark.
+    /// No entry is missing, and the end of the log is certain. The driver can remove the suspect file.
     pub cleared: bool,
     /// Two histories exist. The driver must record that durably, for [`Recovered::conflict`].
     pub conflict: Option<HistoryConflict>,

@@ -118,8 +118,8 @@ impl FolderQuery {
             range.start = covered.end.expect("a key has a successor, and a folder ends with a slash");
             home.enter_key(&mut range.start);
             // The empty key is the home itself, which its user can't name.
-            let is_mark_of_redis = database_of(whole_key).is_none();
-            if !key.is_empty() && !is_mark_of_redis {
+            let is_marker_key_of_redis = database_of(whole_key).is_none();
+            if !key.is_empty() && !is_marker_key_of_redis {
                 page.entries.push(entry);
             }
         }

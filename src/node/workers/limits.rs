@@ -30,7 +30,7 @@ pub const NO_LEADER_REPORT_INTERVAL: Duration = Duration::from_secs(5);
 pub const SCRUB_STEP_BYTES: u64 = 256 * 1024;
 /// Longest pause between two steps. It makes the scrub of a small log finish soon after a start.
 pub const SCRUB_PAUSE_MAX: Duration = Duration::from_secs(60);
-/// If a full disk has no space to mark new damage, the next scrub begins after this time at the earliest.
+/// If a full disk has no space to record new damage, the next scrub begins after this time at the earliest.
 pub const SCRUB_ROOM_RETRY: Duration = Duration::from_secs(5);
 /// When a part of the log can't be read, a scrub begins at once. If the part still can't be read, the next scrub waits
 /// for this many times the duration of the last one, but at most for [`SCRUB_PAUSE_MAX`].

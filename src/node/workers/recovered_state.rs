@@ -10,7 +10,7 @@ use std::sync::Arc;
 use raftkv_base::limits::LOG_MEMORY_BYTES_MAX;
 use raftkv_base::{ClusterId, EntryId, LogIndex};
 use raftkv_clock::unix_ms;
-use raftkv_disk::{Disk, LoadedState, OpenError, ReadSoFar, SnapshotAbout, StoredLog, has_conflict_mark};
+use raftkv_disk::{Disk, LoadedState, OpenError, ReadSoFar, SnapshotAbout, StoredLog, has_conflict_file};
 use raftkv_kv::apply::{Results, apply};
 use raftkv_kv::{Frozen, Store};
 
@@ -62,7 +62,7 @@ impl RecoveredState {
             records,
             given_up,
             is_damaged,
-            has_history_conflict: has_conflict_mark(&**disk)?,
+            has_history_conflict: has_conflict_file(&**disk)?,
             end_uncertain,
             written_ms: written_at.map(unix_ms),
         })

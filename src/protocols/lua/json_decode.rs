@@ -17,7 +17,7 @@ pub fn decode(lua: &Lua, budget: &ScriptBudget, text: &[u8]) -> Result<Value> {
 
 enum JsonToken {
     /// One of `{}[]:,`.
-    Mark(u8),
+    Punctuation(u8),
     Scalar(Value),
     End,
     Invalid(&'static str),
@@ -26,12 +26,12 @@ enum JsonToken {
 impl JsonToken {
     fn name(&self) -> &'static str {
         match self {
-            JsonToken::Mark(b'{') => "T_OBJ_BEGIN",
-            JsonToken::Mark(b'}') => "T_OBJ_END",
-            JsonToken::Mark(b'[') => "T_ARR_BEGIN",
-            JsonToken::Mark(b']') => "T_ARR_END",
-            JsonToken::Mark(b':') => "T_COLON",
-            JsonToken::Mark(_) => "T_COMMA",
+            JsonToken::Punctuation(b'{') => "T_OBJ_BEGIN",
+            JsonToken::Punctuation(b'}') => "T_OBJ_END",
+            JsonToken::Punctuation(b'[') => "T_ARR_BEGIN",
+            JsonToken::Punctuation(b']') => "T_ARR_END",
+            JsonToken::Punctuation(b':') => "T_COLON",
+            JsonToken::Punctuation(_) => "T_COMMA",
             JsonToken::Scalar(Value::String(_)) => "T_STRING",
             JsonToken::Scalar(Value::Number(_)) => "T_NUMBER",
             JsonToken::Scalar(Value::Boolean(_)) => "T_BOOLEAN",
@@ -55,13 +55,13 @@ impl Parser<'_> {
     fn value(&mut self, first: JsonToken, depth: usize) -> Result<Value> {
         match first {
             JsonToken::Scalar(value) => Ok(value),
-            JsonToken::Mark(b'[' | b'{') if depth == JSON_DEPTH_MAX => Err(Error::runtime(format!(
+            JsonToken::Punctuation(b'[' | b'{') if depth == JSON_DEPTH_MAX => Err(Error::runtime(format!(
                 "Found too many nested data structures ({}) at character {}",
                 depth + 1,
                 self.at
             ))),
-            JsonToken::Mark(b'[') => self.array(depth + 1),
-            JsonToken::Mark(b'{') => self.object(depth + 1),
+            JsonToken::Punctuation(b'[') => self.array(depth + 1),
+            JsonToken::Punctuation(b'{') => self.object(depth + 1),
             other => Err(self.unexpected("value", &other)),
         }
     }
@@ -86,7 +86,7 @@ impl Parser<'_> {
                 return Err(self.unexpected("object key string", &token));
             };
             let first = match self.token()? {
-                JsonToken::Mark(b':') => self.token()?,
+                JsonToken::Punctuation(b':') => self.token()?,
                 other => return Err(self.unexpected("colon", &other)),
             };
             table.raw_set(key, self.value(first, depth)?)?;
@@ -96,13 +96,14 @@ impl Parser<'_> {
     }
 
     fn first_element(&mut self, closing: u8) -> Result<Option<JsonToken>> {
-        Ok(Some(self.token()?).filter(|token| !matches!(token, JsonToken::Mark(mark) if *mark == closing)))
+        Ok(Some(self.token()?)
+            .filter(|token| !matches!(token, JsonToken::Punctuation(punctuation) if *punctuation == closing)))
     }
 
     fn next_element(&mut self, closing: u8, expected: &str) -> Result<Option<JsonToken>> {
         match self.token()? {
-            JsonToken::Mark(b',') => self.token().map(Some),
-            JsonToken::Mark(mark) if mark == closing => Ok(None),
+            JsonToken::Punctuation(b',') => self.token().map(Some),
+            JsonToken::Punctuation(punctuation) if punctuation == closing => Ok(None),
             other => Err(self.unexpected(expected, &other)),
         }
     }
@@ -117,9 +118,9 @@ impl Parser<'_> {
         self.token_start = self.at;
         let token = match self.text.get(self.at) {
             None => JsonToken::End,
-            Some(mark @ (b'{' | b'}' | b'[' | b']' | b':' | b',')) => {
+            Some(punctuation @ (b'{' | b'}' | b'[' | b']' | b':' | b',')) => {
                 self.at += 1;
-                JsonToken::Mark(*mark)
+                JsonToken::Punctuation(*punctuation)
             }
             Some(b'"') => self.string()?,
             Some(_) => self.word(),

@@ -29,7 +29,7 @@
 //! background thread at the same time.
 //!
 //! This layer decides only when a snapshot is due. Consensus decides what to persist, when a message may leave, what a
-//! suspect node may do, when to remove the mark, and when the log may drop its beginning. This layer also does not ask
+//! suspect node may do, when to remove the suspect file, and when the log may drop its beginning. This layer also does not ask
 //! peers for missing entries, or watch for a disk that hangs.
 //!
 //! Two failures stay undetected. A disk can report a sync as done and lose the data. The whole last batch, or the whole
@@ -45,7 +45,7 @@ mod mutants;
 mod snapshot;
 mod wal;
 
-pub use directory::conflict_mark::has_conflict_mark;
+pub use directory::conflict_file::has_conflict_file;
 pub use directory::data_dir::{DataDir, Wanted, random_u128};
 pub use directory::etcd_directory::{
     LOG_FENCE, Layout, TakeoverDirectory, fence_log, is_etcd_log_file, is_fenced_against_etcd, node_folder, relocate,
@@ -74,12 +74,12 @@ pub use snapshot::{
     IncomingStep, LoadedHistory, LoadedState, Loading, LoadingStep, SNAPSHOT_DIR, Snapshot, SnapshotAbout, SnapshotJob,
     SnapshotScrub, SnapshotStep, Snapshots, WRONG_DIGEST, about_chunk,
 };
-pub use wal::mark::{Mark, MarkedRange};
 pub use wal::prepare::{Pace, PreparedSegment, SegmentJob};
 pub use wal::reader::LogReader;
 pub use wal::recovery::{Cut, ReadSoFar, RecoveryReport, StoredLog};
 pub use wal::repair::{Offered, RepairProgress, Repairer};
 pub use wal::scrub::{Scrub, ScrubStep};
 pub use wal::sector::BLOCK_BYTES;
+pub use wal::suspect_file::{DamagedRange, SuspectFile};
 pub use wal::usage::log_bytes;
 pub use wal::{OpenedLog, SyncTimer, Wal, WalSettings};

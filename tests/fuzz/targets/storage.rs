@@ -77,7 +77,7 @@ pub fn suspect_mark(bytes: &[u8]) -> bool {
     check_log(truth, &opened);
     assert!(opened.recovered.damage.suspect, "recovery ignored the mark");
     let is_certain = !opened.recovered.damage.end_uncertain;
-    opened.repairer.clear_mark().expect("the disk does not fail");
+    opened.repairer.remove_suspect_file().expect("the disk does not fail");
     disk.crash();
     let again = open(&disk).unwrap_or_else(|error| panic!("the next start is refused: {error}"));
     check_log(truth, &again);

@@ -47,7 +47,7 @@ impl Causes<'_> {
             (Task::LoadSnapshot, ErrorKind::OutOfMemory) => self.is_memory_short,
             (Task::LoadSnapshot, ErrorKind::InvalidData) => self.disk.has_damaged_snapshot(),
             // A batch can lose a further entry while its repair waits for a peer or for space.
-            (Task::RepairLog | Task::ClearMark | Task::Scrub, ErrorKind::InvalidData) => {
+            (Task::RepairLog | Task::RemoveSuspectFile | Task::Scrub, ErrorKind::InvalidData) => {
                 self.disk.has_batch_hit_twice()
             }
             _ => false,

@@ -123,8 +123,8 @@ impl Start<'_> {
     }
 }
 
-/// Consensus has ended its suspicion, and wants to remove the mark of damage.
-pub fn on_mark_cleared(id: NodeId, shadow: &mut Shadow) -> Verdict {
+/// Consensus has ended its suspicion, and wants to remove the suspect file.
+pub fn on_suspect_file_removed(id: NodeId, shadow: &mut Shadow) -> Verdict {
     let Some((index, term)) = shadow.forgotten.take() else { return Ok(()) };
     ensure(SUSPECT, term_at(&shadow.durable, index) == Some(term), || {
         format!("node {id} removes its mark of damage before it has the committed entry {index} again")

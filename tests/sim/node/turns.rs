@@ -327,7 +327,7 @@ impl World {
         let (node, shadow) = (&mut self.nodes[at], &mut self.checks.shadows[at]);
         match event {
             None if node.consensus_paused_until <= self.now => node.shortages.on_work(self.now),
-            Some(BackgroundEvent::ClearMark) => recovery::on_mark_cleared(node.id, shadow)?,
+            Some(BackgroundEvent::RemoveSuspectFile) => recovery::on_suspect_file_removed(node.id, shadow)?,
             _ => {}
         }
         Ok(())

@@ -9,7 +9,7 @@ use crate::end::End;
 pub enum Task {
     NoteBackup,
     RecordCluster,
-    MarkConflict,
+    RecordConflict,
     WriteSnapshot,
     ReadSnapshot,
     CheckSnapshot,
@@ -21,7 +21,7 @@ pub enum Task {
     RemoveReplacedLog,
     Scrub,
     RepairLog,
-    ClearMark,
+    RemoveSuspectFile,
 }
 
 impl Task {
@@ -42,7 +42,7 @@ impl fmt::Display for TaskFailure {
         let what = match self.task {
             Task::NoteBackup => "the time of a backup can't be noted",
             Task::RecordCluster => "the cluster's id can't be recorded",
-            Task::MarkConflict => "the directory can't record that two histories exist",
+            Task::RecordConflict => "the directory can't record that two histories exist",
             Task::WriteSnapshot => "a snapshot can't be written",
             Task::ReadSnapshot => "a snapshot can't be read",
             Task::CheckSnapshot => "a snapshot can't be checked",
@@ -54,7 +54,7 @@ impl fmt::Display for TaskFailure {
             Task::RemoveReplacedLog => "the log before a snapshot can't be removed",
             Task::Scrub => "the disk can't be scrubbed",
             Task::RepairLog => "a damaged log can't be repaired",
-            Task::ClearMark => "the mark of damage can't be removed",
+            Task::RemoveSuspectFile => "the mark of damage can't be removed",
         };
         write!(f, "{what}: {}", self.source)
     }

@@ -86,7 +86,7 @@ pub enum BackgroundEvent {
         cluster: ClusterId,
     },
     /// Record that two histories exist.
-    MarkConflict(HistoryConflict),
+    RecordConflict(HistoryConflict),
     /// Write lost entries back to their old offsets.
     Repair {
         entries: Vec<Entry>,
@@ -99,8 +99,8 @@ pub enum BackgroundEvent {
     },
     /// From the wal: the refused write has succeeded.
     WriteResumed,
-    /// Remove the mark of damage, because no entry is lost any more.
-    ClearMark,
+    /// Remove the suspect file, because no entry is lost any more.
+    RemoveSuspectFile,
     /// Check the log and the snapshots for damage, as fast as the disk reads.
     Scrub,
     /// Clients wait for a snapshot that includes the entry `at_least`.
@@ -281,7 +281,7 @@ impl Background {
             BackgroundEvent::Fetch(fetch) => self.fetch(now, fetch, lowered!(FETCH_BYTES_MAX), outbox),
             BackgroundEvent::FetchForLearners(fetch) => self.send(now, WantedPart::Log(fetch), outbox),
             BackgroundEvent::RecordCluster { cluster } => self.record_cluster(now, cluster)?,
-            BackgroundEvent::MarkConflict(conflict) => self.mark_conflict(now, conflict)?,
+            BackgroundEvent::RecordConflict(conflict) => self.record_conflict(now, conflict)?,
             BackgroundEvent::Repair { entries } => self.repair(&entries, outbox)?,
             BackgroundEvent::RetryRepair => {
                 report_unrequested_repair(self.repairer.repair_given_up(), outbox)?;
@@ -291,7 +291,7 @@ impl Background {
                 self.write_shortage = None;
                 self.report_shortage(outbox);
             }
-            BackgroundEvent::ClearMark => self.maybe_clear_mark()?,
+            BackgroundEvent::RemoveSuspectFile => self.maybe_remove_suspect_file()?,
             BackgroundEvent::Scrub => self.scrubber.begin_now(now),
             BackgroundEvent::SnapshotWanted { at_least } => self.snapshotter.on_wanted(now, at_least, outbox)?,
             BackgroundEvent::WriteSnapshot(state) => self.snapshotter.begin(now, *state),
@@ -399,7 +399,7 @@ impl Background {
         self.snapshotter.snapshots.obsolete.check_space_for_spares();
         self.prepare(now, outbox);
         if let Some((conflict, _)) = self.unmarked.take_if(|(_, at)| *at <= now) {
-            self.mark_conflict(now, conflict)?;
+            self.record_conflict(now, conflict)?;
         }
         if let Some((cluster, _)) = self.unrecorded.take_if(|(_, at)| *at <= now) {
             self.record_cluster(now, cluster)?;

@@ -18,11 +18,11 @@ impl Background {
         Ok(())
     }
 
-    /// A refused write does not end the node, because a start without the mark would drop the node's history.
-    pub(super) fn mark_conflict(&mut self, now: Moment, conflict: HistoryConflict) -> Result<(), TaskFailure> {
-        let Err(error) = self.data_dir.mark_conflict(conflict) else { return Ok(()) };
+    /// A refused write does not end the node, because a start without the conflict file would drop the node's history.
+    pub(super) fn record_conflict(&mut self, now: Moment, conflict: HistoryConflict) -> Result<(), TaskFailure> {
+        let Err(error) = self.data_dir.record_conflict(conflict) else { return Ok(()) };
         if may_lose_names(&error) {
-            return Err(Task::MarkConflict.failed(error));
+            return Err(Task::RecordConflict.failed(error));
         }
         if now >= self.silent_until {
             log::error!(target: LOG_TARGET, "the directory can't record that two histories exist, so copy it before a restart: {error}");

@@ -37,12 +37,12 @@ impl Background {
         Ok(())
     }
 
-    /// Consensus may not know yet about new damage. Then this thread keeps the mark, and consensus asks again later.
-    pub(super) fn maybe_clear_mark(&mut self) -> Result<(), TaskFailure> {
+    /// Consensus may not know yet about new damage. Then this thread keeps the suspect file, and consensus asks again later.
+    pub(super) fn maybe_remove_suspect_file(&mut self) -> Result<(), TaskFailure> {
         if !self.repairer.missing().is_empty() {
             return Ok(());
         }
-        self.repairer.clear_mark().map_err(|error| Task::ClearMark.failed(error))
+        self.repairer.remove_suspect_file().map_err(|error| Task::RemoveSuspectFile.failed(error))
     }
 }
 

@@ -182,8 +182,8 @@ impl Scrubber {
         Ok(())
     }
 
-    /// The scrub has found damage, but the full disk has no space for the mark of damage. The disk is unchanged, and an
-    /// urgent pass begins soon. Until the damage is marked, the damaged part and entries beside it can't be read, and
+    /// The scrub has found damage, but the full disk has no space for the suspect file. The disk is unchanged, and an
+    /// urgent pass begins soon. Until the damage is recorded, the damaged part and entries beside it can't be read, and
     /// followers may wait for them.
     fn postpone(&mut self, now: Moment, why: &str) {
         log::warn!(target: LOG_TARGET, "the log is damaged, and its repair waits for space: {why}; make room");

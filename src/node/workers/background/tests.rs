@@ -204,7 +204,7 @@ fn a_conflict_is_marked_on_a_full_disk_and_after_a_refused_attempt() {
         copy.contents("conflict")
     };
     memory.fail_nth(DiskOperation::Create, 1);
-    let event = BackgroundEvent::MarkConflict(HistoryConflict::default());
+    let event = BackgroundEvent::RecordConflict(HistoryConflict::default());
     background.on_event(Moment::ZERO, event, &mut Told::default()).unwrap();
     assert_eq!(durable_mark(), None);
     memory.set_capacity(memory.used_bytes());

@@ -60,7 +60,7 @@ impl Consensus {
 #[inline]
 fn pass_to_background(replica: &Replica, effects: &mut Effects, outbox: &mut impl EventSink) {
     if let Some(conflict) = effects.raft.conflict.take() {
-        outbox.to_background(BackgroundEvent::MarkConflict(conflict));
+        outbox.to_background(BackgroundEvent::RecordConflict(conflict));
     }
     take_each(&mut effects.raft.fetches, |fetch| {
         let event = if replica.is_only_for_learners(fetch) {
@@ -117,7 +117,7 @@ fn pass_to_background(replica: &Replica, effects: &mut Effects, outbox: &mut imp
         outbox.to_background(BackgroundEvent::Scrub);
     }
     if std::mem::take(&mut effects.raft.cleared) {
-        outbox.to_background(BackgroundEvent::ClearMark);
+        outbox.to_background(BackgroundEvent::RemoveSuspectFile);
     }
     // A measurement must follow the other work of its turn.
     take_each(&mut effects.reclaim_tasks, |task| outbox.to_background(BackgroundEvent::Reclaim(task)));

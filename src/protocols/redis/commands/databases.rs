@@ -2,17 +2,17 @@
 //!
 //! ```text
 //! database 0        | key prefix | key |
-//! the mark                       | FF x 12 | 00 redis |
+//! the marker key                 | FF x 12 | 00 redis |
 //! database 1 to 15  | key prefix | FF x 12 | redis/ | number | / | key |
 //! ```
 //!
 //! A client's *key prefix* is its user's home, the cluster's prefix for Redis's clients, or empty. The twelve reserved
-//! bytes sort after all other keys, so database 0 is one range. It ends before the *mark*, a key that says that the
+//! bytes sort after all other keys, so database 0 is one range. It ends before the *marker key*, a key that says that the
 //! other databases exist.
 //!
 //! For a client without a key prefix, a program may already have stored its own keys after the reserved bytes, with an
-//! older version. So the first `SELECT` of another database puts the mark, unless it finds such keys. Until then,
-//! database 0 has all keys. The mark is an ordinary key, so backups and exports keep it.
+//! older version. So the first `SELECT` of another database puts the marker key, unless it finds such keys. Until then,
+//! database 0 has all keys. The marker key is an ordinary key, so backups and exports keep it.
 
 use bytes::Bytes;
 use raftkv_api::access::Home;
@@ -25,7 +25,7 @@ use crate::resp::value::RespValue;
 use crate::resp::words::{RespCall, integer, keyword};
 
 pub const RESERVED: [u8; 12] = [0xff; 12];
-pub const MARK: Bytes = Bytes::from_static(b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\0redis");
+pub const MARKER_KEY: Bytes = Bytes::from_static(b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\0redis");
 pub const OCCUPIED: &str =
     "the databases 1 to 15 need the keys that begin with twelve bytes FF, and a program has stored its own there";
 
@@ -50,7 +50,7 @@ fn prefix_of(database: u8) -> Home {
 }
 
 impl Scope {
-    /// Whether the client has a key prefix. Its databases then need no mark.
+    /// Whether the client has a key prefix. Its databases then need no marker key.
     pub fn is_confined(&self) -> bool {
         self.has_home || !self.key_prefix.is_none()
     }
@@ -76,20 +76,20 @@ impl Scope {
         plan
     }
 
-    /// The keys of a database, without the client's key prefix. With `has_mark`, the other databases exist.
-    pub fn range_of(database: u8, has_mark: bool) -> KeyRange {
+    /// The keys of a database, without the client's key prefix. With `has_marker_key`, the other databases exist.
+    pub fn range_of(database: u8, has_marker_key: bool) -> KeyRange {
         let all = KeyRange::prefix(prefix_of(database).0);
-        if database == 0 && has_mark { all.before(&MARK, Order::Ascending) } else { all }
+        if database == 0 && has_marker_key { all.before(&MARKER_KEY, Order::Ascending) } else { all }
     }
 }
 
-/// The database of a key that lacks the client's key prefix, and the key's name there. `None`: the key is the mark.
+/// The database of a key that lacks the client's key prefix, and the key's name there. `None`: the key is the marker key.
 pub fn database_of(key: &[u8]) -> Option<(u8, &[u8])> {
     if !key.starts_with(&RESERVED) {
         return Some((0, key));
     }
     let of_other = (1..DATABASES).find_map(|database| Some((database, key.strip_prefix(&prefix_of(database).0[..])?)));
-    of_other.or((key != MARK).then_some((0, key)))
+    of_other.or((key != MARKER_KEY).then_some((0, key)))
 }
 
 pub fn parse_number(word: &[u8]) -> Result<u8, RespValue> {
@@ -102,7 +102,7 @@ pub fn require_level(level: u32) -> Result<(), RespValue> {
     if level >= REDIS_LEVEL { Ok(()) } else { Err((&Error::new(ErrorCode::UpgradeNeeded, message)).into()) }
 }
 
-/// The plan of a command that works on a `range` of the database. In database 0, the range must end before the mark if
+/// The plan of a command that works on a `range` of the database. In database 0, the range must end before the marker key if
 /// the other databases exist. For a client without a key prefix, only the store knows that, so the plan has a branch.
 pub fn over_range(
     call: RespCall,
@@ -110,29 +110,29 @@ pub fn over_range(
     shape: AnswerShape,
     work: impl Fn(KeyRange) -> Instruction,
 ) -> PlanResult {
-    let may_reach_mark = range.end.as_ref().is_none_or(|end| *end > MARK);
-    if call.scope.database > 0 || call.host.level() < REDIS_LEVEL || !may_reach_mark {
+    let may_reach_marker_key = range.end.as_ref().is_none_or(|end| *end > MARKER_KEY);
+    if call.scope.database > 0 || call.host.level() < REDIS_LEVEL || !may_reach_marker_key {
         return shape.plan(work(range));
     }
-    let own = work(range.clone().before(&MARK, Order::Ascending));
+    let own = work(range.clone().before(&MARKER_KEY, Order::Ascending));
     if call.scope.is_confined() {
         return shape.plan(own);
     }
-    AnswerShape::Last(Box::new(shape)).plan(if_marked(vec![own], vec![work(range)]))
+    AnswerShape::Last(Box::new(shape)).plan(if_marker_key_exists(vec![own], vec![work(range)]))
 }
 
-pub fn if_marked(then: Vec<Instruction>, otherwise: Vec<Instruction>) -> Instruction {
-    Instruction::If { conditions: vec![RoutineCondition::Exists(MARK)], then, otherwise }
+pub fn if_marker_key_exists(then: Vec<Instruction>, otherwise: Vec<Instruction>) -> Instruction {
+    Instruction::If { conditions: vec![RoutineCondition::Exists(MARKER_KEY)], then, otherwise }
 }
 
-/// Puts the mark, unless it exists. If other keys begin with the reserved bytes, it runs `if_taken` instead.
+/// Puts the marker key, unless it exists. If other keys begin with the reserved bytes, it runs `if_taken` instead.
 pub fn claim(if_taken: Instruction) -> Instruction {
     let put = Instruction::If {
         conditions: vec![RoutineCondition::Counts { range: KeyRange::prefix(RESERVED), keys: 0 }],
-        then: vec![Instruction::Put { key: MARK, value: Bytes::new(), expiry: Expiry::Never }],
+        then: vec![Instruction::Put { key: MARKER_KEY, value: Bytes::new(), expiry: Expiry::Never }],
         otherwise: vec![if_taken],
     };
-    if_marked(Vec::new(), vec![put])
+    if_marker_key_exists(Vec::new(), vec![put])
 }
 
 /// The plan of a command that names its keys with [`key_in`], and may write into `database`.
@@ -169,7 +169,7 @@ pub fn dbsize(call: RespCall) -> PlanResult {
     over_range(call, KeyRange::default(), AnswerShape::Plain, Instruction::Count)
 }
 
-/// `FLUSHDB` and `FLUSHALL`. The mark stays, because other connections go on in their databases.
+/// `FLUSHDB` and `FLUSHALL`. The marker key stays, because other connections go on in their databases.
 pub fn flush(call: RespCall) -> PlanResult {
     if call.arguments.len() > 1 || call.arguments.iter().any(|mode| !matches!(keyword(mode).as_str(), "sync" | "async"))
     {
@@ -190,9 +190,9 @@ pub fn flush(call: RespCall) -> PlanResult {
     let clear = if is_all && call.scope.is_confined() {
         Instruction::Clear(all)
     } else if is_all || (call.scope.database == 0 && !call.scope.is_confined()) {
-        let others = is_all.then(|| all.clone().after(&MARK, Order::Ascending));
+        let others = is_all.then(|| all.clone().after(&MARKER_KEY, Order::Ascending));
         let ranges = [Scope::range_of(0, true)].into_iter().chain(others);
-        if_marked(ranges.map(Instruction::Clear).collect(), vec![Instruction::Clear(all)])
+        if_marker_key_exists(ranges.map(Instruction::Clear).collect(), vec![Instruction::Clear(all)])
     } else {
         Instruction::Clear(Scope::range_of(call.scope.database, true))
     };

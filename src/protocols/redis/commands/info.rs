@@ -4,7 +4,7 @@ use raftkv_api::access::Home;
 use raftkv_api::redis::DATABASES;
 use raftkv_api::{KeyRange, Outcome, Status};
 
-use super::databases::{MARK, Scope};
+use super::databases::{MARKER_KEY, Scope};
 use super::server::REDIS_VERSION;
 use super::table::ReportInput;
 use crate::host::{NodeFigures, UserHost};
@@ -62,11 +62,11 @@ fn keyspace(host: &UserHost, scope: &Scope) -> String {
         key_prefix.enter_range(&mut range);
         host.node.count(&range)
     };
-    let has_mark = scope.is_confined() || count(KeyRange::key(MARK)).0 > 0;
+    let has_marker_key = scope.is_confined() || count(KeyRange::key(MARKER_KEY)).0 > 0;
     let line_of = |database| {
-        let (keys, expiring) = count(Scope::range_of(database, has_mark));
+        let (keys, expiring) = count(Scope::range_of(database, has_marker_key));
         (keys > 0).then(|| format!("db{database}:keys={keys},expires={expiring},avg_ttl=0\n"))
     };
-    let databases = if has_mark { DATABASES } else { 1 };
+    let databases = if has_marker_key { DATABASES } else { 1 };
     (0..databases).filter_map(line_of).collect()
 }

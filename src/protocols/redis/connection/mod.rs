@@ -66,7 +66,7 @@ pub struct Resp {
     /// requests.
     is_plain: bool,
     /// The client has lost its key prefix while it used a database above 0. Without a prefix, that database needs the
-    /// mark, which only a `SELECT` puts. So the connection closes, and the client connects and selects again.
+    /// marker key, which only a `SELECT` puts. So the connection closes, and the client connects and selects again.
     must_reconnect: bool,
     name: Option<Bytes>,
     version: RespVersion,

@@ -15,7 +15,7 @@ use raftkv_base::Revision;
 use raftkv_base::limits::{FRAME_BYTES_MAX, WRITES_MAX};
 
 use super::{PendingCommand, Resp};
-use crate::commands::databases::{MARK, Scope};
+use crate::commands::databases::{MARKER_KEY, Scope};
 use crate::glob::Glob;
 use crate::resp::value::{RespValue, write_bulk};
 
@@ -31,16 +31,16 @@ enum Task {
     FlushInPages,
 }
 
-/// Where the pages end. The keys of the databases 1 to 15 follow those of database 0, after the mark.
+/// Where the pages end. The keys of the databases 1 to 15 follow those of database 0, after the marker key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum LastKey {
     /// The pages cover all keys with the prefix.
     #[default]
     OfPrefix,
     /// A listing of database 0 for a client with a key prefix. Such a client always has the other databases.
-    BeforeMark,
-    /// A listing of database 0 for another client. The other databases exist only if a page contains the mark.
-    BeforeMarkIfFound,
+    BeforeMarkerKey,
+    /// A listing of database 0 for another client. The other databases exist only if a page contains the marker key.
+    BeforeMarkerKeyIfFound,
 }
 
 #[derive(Debug, Default)]
@@ -66,8 +66,8 @@ impl PagedCommand {
     /// Begins a `KEYS`. Returns its first request too.
     pub fn listing(glob: Glob, scope: &Scope) -> (Request, Box<PagedCommand>) {
         let last_key = match scope.database {
-            0 if scope.is_confined() => LastKey::BeforeMark,
-            0 => LastKey::BeforeMarkIfFound,
+            0 if scope.is_confined() => LastKey::BeforeMarkerKey,
+            0 => LastKey::BeforeMarkerKeyIfFound,
             _ => LastKey::OfPrefix,
         };
         let paged = Box::new(PagedCommand {
@@ -150,9 +150,9 @@ impl PagedCommand {
         let mut page = page.clone();
         self.prefix.leave_page(&mut page);
         if self.last_key != LastKey::OfPrefix
-            && let Some(mark) = page.pairs.iter().position(|(key, _)| *key == MARK)
+            && let Some(marker_at) = page.pairs.iter().position(|(key, _)| *key == MARKER_KEY)
         {
-            page.pairs.truncate(mark);
+            page.pairs.truncate(marker_at);
             page.next = None;
         }
         page
@@ -187,8 +187,8 @@ impl PagedCommand {
 
     fn page_from(&self, key: &[u8], revision: Option<Revision>) -> Request {
         let mut range = self.glob().map_or(KeyRange::default(), Glob::range).starting_at(key, Order::Ascending);
-        if self.last_key == LastKey::BeforeMark {
-            range = range.before(&MARK, Order::Ascending);
+        if self.last_key == LastKey::BeforeMarkerKey {
+            range = range.before(&MARKER_KEY, Order::Ascending);
         }
         self.prefix.enter_range(&mut range);
         Request::Scan { scan: Box::new(Scan::keys(range).limit(WRITES_MAX as u64)), revision }

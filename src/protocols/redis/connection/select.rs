@@ -1,17 +1,17 @@
-//! `SELECT` outside a transaction or a script. `commands::databases` describes the databases and their mark.
+//! `SELECT` outside a transaction or a script. `commands::databases` describes the databases and their marker key.
 
 use raftkv_api::{Instruction, InstructionResult, KeyRange, Outcome, Request, Scan};
 use raftkv_base::limits::REDIS_LEVEL;
 
 use super::{HandlerResult, PendingCommand, Resp};
-use crate::commands::databases::{OCCUPIED, RESERVED, claim, if_marked, parse_number, require_level};
+use crate::commands::databases::{OCCUPIED, RESERVED, claim, if_marker_key_exists, parse_number, require_level};
 use crate::host::PlanHost;
 use crate::resp::value::RespValue;
 
 /// A refused `SELECT` names this many keys.
 const NAMED_KEYS_MAX: u64 = 3;
 
-/// A `SELECT` that waits for consensus. It writes only if the mark is absent.
+/// A `SELECT` that waits for consensus. It writes only if the marker key is absent.
 #[derive(Clone, Copy, Debug)]
 pub struct PendingSelect {
     database: u8,
@@ -20,10 +20,10 @@ pub struct PendingSelect {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SelectStep {
-    /// The open request reads whether the mark exists.
-    ReadMark,
-    /// The open request puts the mark, or lists the keys that are in its way.
-    PutMark,
+    /// The open request reads whether the marker key exists.
+    ReadMarkerKey,
+    /// The open request puts the marker key, or lists the keys that are in its way.
+    PutMarkerKey,
 }
 
 pub fn select(resp: &mut Resp, word: &[u8]) -> HandlerResult {
@@ -37,8 +37,8 @@ pub fn select(resp: &mut Resp, word: &[u8]) -> HandlerResult {
         return Ok(resp.answer_now(&RespValue::OK));
     }
     resp.ask(
-        if_marked(Vec::new(), Vec::new()).into(),
-        PendingCommand::Selection(PendingSelect { database, step: SelectStep::ReadMark }),
+        if_marker_key_exists(Vec::new(), Vec::new()).into(),
+        PendingCommand::Selection(PendingSelect { database, step: SelectStep::ReadMarkerKey }),
     )
 }
 
@@ -46,19 +46,19 @@ impl PendingSelect {
     /// Takes the result of a step. Returns the command's answer, or `None` if another step follows.
     pub fn advance(self, resp: &mut Resp, outcome: &Outcome) -> Result<Option<RespValue>, RespValue> {
         let Outcome::Routine(result) = outcome else { return Err(RespValue::unexpected()) };
-        let InstructionResult::Branch { held: has_mark, results } = &result.returned else {
+        let InstructionResult::Branch { held: has_marker_key, results } = &result.returned else {
             return Err(RespValue::unexpected());
         };
         if resp.scope.is_confined() {
             require_level(resp.host.level())?;
-        } else if !has_mark && self.step == SelectStep::ReadMark {
+        } else if !has_marker_key && self.step == SelectStep::ReadMarkerKey {
             let scan = Box::new(Scan::keys(KeyRange::prefix(RESERVED)).limit(NAMED_KEYS_MAX));
             let request = claim(Instruction::Scan { scan, at: None }).into();
             resp.follow_up =
-                Some((request, PendingCommand::Selection(PendingSelect { step: SelectStep::PutMark, ..self })));
+                Some((request, PendingCommand::Selection(PendingSelect { step: SelectStep::PutMarkerKey, ..self })));
             return Ok(None);
         }
-        // The result holds a page only if other keys were in the way of the mark.
+        // The result holds a page only if other keys were in the way of the marker key.
         if let [InstructionResult::Branch { results, .. }] = &results[..]
             && let [InstructionResult::Page { page, .. }] = &results[..]
         {

@@ -150,8 +150,8 @@ impl From<&Error> for RespValue {
     }
 }
 
-fn write_items(mark: char, items: &[RespValue], version: RespVersion, out: &mut BytesMut) {
-    write_line(mark, items.len(), out);
+fn write_items(type_byte: char, items: &[RespValue], version: RespVersion, out: &mut BytesMut) {
+    write_line(type_byte, items.len(), out);
     items.iter().for_each(|item| item.write(version, out));
 }
 
@@ -162,12 +162,12 @@ fn write_map_head(pairs: usize, version: RespVersion, out: &mut BytesMut) {
     }
 }
 
-fn write_line(mark: char, content: impl Display, out: &mut BytesMut) {
-    write!(out, "{mark}{content}\r\n").expect("the buffer grows");
+fn write_line(type_byte: char, content: impl Display, out: &mut BytesMut) {
+    write!(out, "{type_byte}{content}\r\n").expect("the buffer grows");
 }
 
-fn write_number(mark: u8, number: impl itoa::Integer, out: &mut BytesMut) {
-    out.extend_from_slice(&[mark]);
+fn write_number(type_byte: u8, number: impl itoa::Integer, out: &mut BytesMut) {
+    out.extend_from_slice(&[type_byte]);
     out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
     out.extend_from_slice(b"\r\n");
 }

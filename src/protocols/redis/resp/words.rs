@@ -123,11 +123,11 @@ fn word_count(input: &[u8]) -> Result<Option<(usize, usize)>, String> {
     }
 }
 
-/// Returns the number after `mark`, and the length of its line.
-fn length_line(input: &[u8], mark: u8, kind: &str) -> Result<Option<(i64, usize)>, String> {
+/// Returns the number after `type_byte`, and the length of its line.
+fn length_line(input: &[u8], type_byte: u8, kind: &str) -> Result<Option<(i64, usize)>, String> {
     const LINE_BYTES_MAX: usize = NUMBER_BYTES_MAX + 3;
-    if let Some(other) = input.first().filter(|first| **first != mark) {
-        return Err(format!("expected '{}', got '{}'", mark.escape_ascii(), other.escape_ascii()));
+    if let Some(other) = input.first().filter(|first| **first != type_byte) {
+        return Err(format!("expected '{}', got '{}'", type_byte.escape_ascii(), other.escape_ascii()));
     }
     let invalid = || format!("invalid {kind} length");
     let Some(end) = input.iter().take(LINE_BYTES_MAX).position(|byte| *byte == b'\n') else {

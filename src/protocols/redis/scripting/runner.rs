@@ -159,7 +159,7 @@ impl CallRunner<'_> {
         if let AnswerShape::Fixed(answer) = shape {
             return Ok(Ok(answer));
         }
-        // A `SELECT` would put the mark of the databases.
+        // A `SELECT` would put the marker key of the databases.
         if access == ScriptMode::ReadOnly && matches!(command.handler, Handler::Select) {
             return Ok(Ok(RespValue::OK));
         }

@@ -8,8 +8,8 @@
 //!   wal/          the log's segments (see `segment`)
 //!   snapshot/     snapshots of the state (see `snapshot`)
 //!   backup        the last backup of the data (see `last_backup`)
-//!   suspect       exists while the node can't vouch for its whole log (see `mark`)
-//!   conflict      exists if the cluster has another history than this log (see `conflict_mark`)
+//!   suspect       exists while the node can't vouch for its whole log (see `suspect_file`)
+//!   conflict      exists if the cluster has another history than this log (see `conflict_file`)
 //!   before-recovery-ID/   the files of an earlier cluster (see `replaced_directory`)
 //! ```
 //!
@@ -26,7 +26,7 @@ use raftkv_base::limits::{MEMBER_FOLDER_LEVEL, data_format_of};
 use raftkv_base::{ClusterId, InstanceId, NodeId};
 use raftkv_raft::HistoryConflict;
 
-use super::conflict_mark;
+use super::conflict_file;
 use super::etcd_directory::{checked_node_folder, has_flat_fence, is_node_folder_in_member, node_folder};
 pub use super::identity::Wanted;
 use super::identity::{IDENTITY_FILE, Identity, IdentityFile};
@@ -175,16 +175,16 @@ impl DataDir {
     pub fn open_log(&self, settings: WalSettings, progress: &mut dyn FnMut(ReadSoFar)) -> Result<OpenedLog, OpenError> {
         let mut opened = Wal::open_with_progress(self.disk(), settings, self.cluster_id(), progress)?;
         opened.wal.raise_format_in(self.identity.clone());
-        opened.recovered.conflict = conflict_mark::recover(&*self.disk, self.instance(), &opened.recovered.log)?;
+        opened.recovered.conflict = conflict_file::recover(&*self.disk, self.instance(), &opened.recovered.log)?;
         Ok(opened)
     }
 
     /// Records durably that two histories exist. Each later [`DataDir::open_log`] reports it.
-    pub fn mark_conflict(&self, conflict: HistoryConflict) -> io::Result<()> {
-        if mutant(Guard::ConflictMarked) {
+    pub fn record_conflict(&self, conflict: HistoryConflict) -> io::Result<()> {
+        if mutant(Guard::ConflictRecorded) {
             return Ok(());
         }
-        conflict_mark::write(&*self.disk, self.instance(), conflict)
+        conflict_file::write(&*self.disk, self.instance(), conflict)
     }
 
     /// `None` until [`DataDir::record_cluster_id`].

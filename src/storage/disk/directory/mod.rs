@@ -7,13 +7,13 @@
 //! | `owner` | the id of a node whose options name none |
 //! | `ownership/` | root works as the Unix user of the directory; the explanation of a denied access |
 //! | `obsolete` | frees the space of dropped snapshots and segments in steps |
-//! | `conflict_mark` | keeps a node out of a cluster that has another history |
+//! | `conflict_file` | keeps a node out of a cluster that has another history |
 //! | `last_backup` | the last backup, for `raftkv status` |
 //! | `new_directory`, `replaced_directory` | put the files of a restore or of a recovery in place, safely across a crash |
 //! | `etcd_directory/` | the files of a node that runs as etcd: their location in `member`, a takeover, and the fence against etcd |
 //! | `inspect/` | says what a directory holds, without changing it |
 
-pub(crate) mod conflict_mark;
+pub(crate) mod conflict_file;
 pub(crate) mod data_dir;
 pub(crate) mod etcd_directory;
 pub(crate) mod identity;

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use raftkv_base::ClusterId;
 
 use super::new_directory::remove;
-use crate::directory::conflict_mark::CONFLICT_FILE;
+use crate::directory::conflict_file::CONFLICT_FILE;
 use crate::directory::data_dir::{RECOVERED, UNFINISHED_RECOVERY, create_directory, is_half_recovered};
 use crate::directory::etcd_directory::checked_node_folder;
 use crate::directory::identity::{IDENTITY_FILE, Identity};
@@ -33,9 +33,9 @@ use crate::disk::real::sync_directory;
 use crate::disk::{Disk, file_error};
 use crate::error::OpenError;
 use crate::snapshot::{FoundSnapshots, SNAPSHOT_DIR, SnapshotAbout};
-use crate::wal::mark::SUSPECT_FILE;
 use crate::wal::segment::WAL_DIR;
 use crate::wal::slots::TERM_FILE;
+use crate::wal::suspect_file::SUSPECT_FILE;
 
 /// The parts of a data directory, in the order in which they are moved.
 pub(super) const PARTS: [&str; 7] =

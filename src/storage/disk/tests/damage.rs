@@ -353,14 +353,14 @@ fn a_placeholder_whose_replacement_is_lost_is_missing_again() {
     disk.kill();
     disk.alter(FIRST, 2 * BLOCK + 2 * SECTOR + 9, &[0xff, 0, 0xff]);
     let mut opened = open_intact(&disk);
-    opened.repairer.clear_mark().unwrap();
+    opened.repairer.remove_suspect_file().unwrap();
     disk.crash();
     disk.alter(FIRST, 3 * BLOCK + 9, &[0xff, 0, 0xff]);
     let mut opened = open_intact(&disk);
     assert!(opened.recovered.damage.end_uncertain);
     assert_eq!(opened.recovered.damage.missing.iter().map(|missing| missing.index.0).collect::<Vec<_>>(), [3]);
     opened.repairer.offer(&entry(3, 1, 600)).unwrap();
-    opened.repairer.clear_mark().unwrap();
+    opened.repairer.remove_suspect_file().unwrap();
     disk.crash();
     assert_eq!(model_of(&open_intact(&disk)), model);
 }
@@ -376,7 +376,7 @@ fn an_entry_that_the_wal_replaces_is_no_longer_missing() {
     opened.wal.persist(&[persist(Some(hard_state(2, 1)), vec![entry(3, 2, 10)])]).unwrap();
     assert_eq!(opened.repairer.missing().len(), 1);
     opened.repairer.offer(&entry(2, 1, 600)).unwrap();
-    opened.repairer.clear_mark().unwrap();
+    opened.repairer.remove_suspect_file().unwrap();
     disk.crash();
     let opened = open_intact(&disk);
     assert!(!opened.recovered.damage.suspect);
@@ -510,6 +510,9 @@ fn a_suspect_node_names_the_damaged_location_and_the_missing_entries() {
     let expected =
         format!("{FIRST}, byte 8192: batch 2, with entries 2 to 2 of term 1, is damaged; entry 2 is missing");
     assert_eq!(report.damaged, [expected]);
-    let mark = String::from_utf8(disk.contents("suspect").unwrap()).unwrap();
-    assert!(mark.contains(&format!("damage: {FIRST} 8192 4096\n")) && mark.contains("end: certain\n"), "{mark}");
+    let suspect_file = String::from_utf8(disk.contents("suspect").unwrap()).unwrap();
+    assert!(
+        suspect_file.contains(&format!("damage: {FIRST} 8192 4096\n")) && suspect_file.contains("end: certain\n"),
+        "{suspect_file}"
+    );
 }

@@ -165,8 +165,8 @@ fn a_marked_node_is_not_intact() {
     start(&disk).unwrap();
     disk.kill();
     let found = look(&disk);
-    let mark = found.mark.as_ref().expect("the start has marked the node");
-    assert_eq!((mark.ranges[0].file.as_str(), mark.ranges[0].offset), (segment, 3 * 4096));
+    let suspect_file = found.suspect_file.as_ref().expect("the start has marked the node");
+    assert_eq!((suspect_file.ranges[0].file.as_str(), suspect_file.ranges[0].offset), (segment, 3 * 4096));
     assert!(is_missing(&found) && found.refusal.is_none() && !found.is_intact());
 }
 

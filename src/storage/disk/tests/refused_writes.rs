@@ -235,7 +235,7 @@ fn a_repair_on_a_full_disk_continues_later_with_the_offered_entries() {
         }
         assert_eq!(offered, Offered::Repaired(vec![lost.index]), "write {nth}");
         assert!(!opened.repairer.is_waiting_for_space() && opened.repairer.missing().is_empty());
-        opened.repairer.clear_mark().unwrap();
+        opened.repairer.remove_suspect_file().unwrap();
         disk.crash();
         let opened = open_intact(&disk);
         assert_eq!(opened.recovered.damage, raftkv_raft::LogDamage::default());
@@ -244,7 +244,7 @@ fn a_repair_on_a_full_disk_continues_later_with_the_offered_entries() {
     assert!(interrupted > 0);
 }
 
-/// Refuses each write after that of the mark in turn: first in the scrub that finds the damage, then in the repair.
+/// Refuses each write after that of the suspect file in turn: first in the scrub that finds the damage, then in the repair.
 #[test]
 fn damage_that_a_full_disk_keeps_from_being_mended_is_missing_at_once_and_marked_until_it_is_mended() {
     let base = disk_with(3, 700);
@@ -260,7 +260,7 @@ fn damage_that_a_full_disk_keeps_from_being_mended_is_missing_at_once_and_marked
         assert_eq!(step.missing.iter().map(|missing| missing.index).collect::<Vec<_>>(), [lost.index], "write {nth}");
         opened.repairer.offer(&lost).unwrap();
         if opened.repairer.missing().is_empty() {
-            opened.repairer.clear_mark().unwrap();
+            opened.repairer.remove_suspect_file().unwrap();
         }
         if opened.repairer.is_waiting_for_space() {
             interrupted += 1;
@@ -269,7 +269,7 @@ fn damage_that_a_full_disk_keeps_from_being_mended_is_missing_at_once_and_marked
             assert!(!opened.repairer.is_waiting_for_space());
         }
         if opened.repairer.progress().suspect {
-            opened.repairer.clear_mark().unwrap();
+            opened.repairer.remove_suspect_file().unwrap();
         }
         disk.crash();
         let opened = open_intact(&disk);
@@ -306,7 +306,7 @@ fn a_mark_that_a_full_disk_can_not_remove_goes_later_unless_new_damage_is_found(
     let mut opened = open_intact(&disk);
     assert!(opened.repairer.progress().suspect);
     disk.fail_nth_with(DiskOperation::Remove, 1, ErrorKind::QuotaExceeded);
-    opened.repairer.clear_mark().unwrap();
+    opened.repairer.remove_suspect_file().unwrap();
     assert!(opened.repairer.is_waiting_for_space() && opened.repairer.progress().suspect);
     let damaged = disk.fork();
     assert_eq!(opened.repairer.resume().unwrap(), []);

@@ -18,8 +18,8 @@ fn repair(disk: &MemoryDisk, truth: &Truth) -> bool {
             return false;
         }
     }
-    // An uncertain end keeps the mark. Only a leader can settle whether acknowledged entries are still missing.
-    opened.recovered.damage.end_uncertain || opened.repairer.clear_mark().is_ok()
+    // An uncertain end keeps the suspect file. Only a leader can settle whether acknowledged entries are still missing.
+    opened.recovered.damage.end_uncertain || opened.repairer.remove_suspect_file().is_ok()
 }
 
 fn damaged(truth: &Truth, random: &mut Random) -> MemoryDisk {
@@ -62,7 +62,7 @@ fn a_repair_that_the_power_interrupts_anywhere_is_finished_by_the_next_start() {
                 _ => disk.crash_by_chance(&mut Random::new(off_at)),
             }
             let what = format!("seed {seed}, power off at operation {off_at}");
-            // An earlier start may have cut the uncertain end. The mark still says that it was uncertain.
+            // An earlier start may have cut the uncertain end. The suspect file still says that it was uncertain.
             let opened = open(&disk).unwrap_or_else(|error| panic!("{what}: {error}"));
             uncertain |= opened.recovered.damage.end_uncertain;
             drop(opened);
@@ -93,7 +93,7 @@ fn a_repair_whose_fsync_failed_is_made_durable_before_it_is_believed() {
         disk.kill();
         let mut opened = open_intact(&disk);
         assert_eq!(opened.repairer.missing(), [], "the cache holds the repair");
-        opened.repairer.clear_mark().unwrap();
+        opened.repairer.remove_suspect_file().unwrap();
         disk.crash();
         assert!(!open_intact(&disk).recovered.damage.suspect, "the start trusted data that was not durable");
     }
@@ -195,7 +195,7 @@ fn a_cut_that_was_settled_makes_no_end_uncertain_any_more() {
     disk.crash();
     let mut opened = open_intact(&disk);
     assert!(opened.recovered.damage.end_uncertain);
-    opened.repairer.clear_mark().unwrap();
+    opened.repairer.remove_suspect_file().unwrap();
     disk.crash();
     assert!(!open_intact(&disk).recovered.damage.suspect);
     disk.alter(FIRST, 4096 + 9, &[0xff, 0, 0xff]);

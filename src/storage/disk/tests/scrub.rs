@@ -36,7 +36,7 @@ fn refill(truth: &Truth, opened: &mut OpenedLog, step: &ScrubStep) {
         let offered = opened.repairer.offer(truth.entry(missing.index)).unwrap();
         assert!(matches!(offered, Offered::Kept | Offered::Repaired(_)), "{offered:?}");
     }
-    opened.repairer.clear_mark().unwrap();
+    opened.repairer.remove_suspect_file().unwrap();
 }
 
 fn assert_intact_after_a_crash(truth: &Truth, disk: &MemoryDisk, what: &str) {
@@ -127,7 +127,7 @@ fn a_damaged_header_and_stray_bytes_behind_the_last_batch_are_repaired_at_once()
     disk.alter(SECOND, 30, &[0xff]);
     let step = scrub(&mut opened);
     assert_eq!((step.damaged.len(), step.missing.len()), (2, 0), "{step:?}");
-    opened.repairer.clear_mark().unwrap();
+    opened.repairer.remove_suspect_file().unwrap();
     assert_intact_after_a_crash(&truth, &disk, "after the pass");
 }
 
@@ -141,7 +141,7 @@ fn damage_to_replaced_entries_needs_no_peer_while_the_node_runs() {
     let step = scrub(&mut opened);
     assert_eq!((step.damaged.len(), step.missing.len()), (1, 0), "{step:?}");
     assert_eq!(scrub(&mut opened).damaged, [""; 0]);
-    opened.repairer.clear_mark().unwrap();
+    opened.repairer.remove_suspect_file().unwrap();
     disk.crash();
     let opened = open_intact(&disk);
     assert!(!opened.recovered.damage.suspect);
@@ -166,7 +166,7 @@ fn a_damaged_header_is_found_by_the_step_that_ends_the_pass_too() {
     assert_eq!(scrub(&mut opened).damaged, [""; 0]);
 }
 
-/// Without space for the mark, the scrub leaves the damage as it is. So it can find the damage again.
+/// Without space for the suspect file, the scrub leaves the damage as it is. So it can find the damage again.
 #[test]
 fn damage_on_a_full_disk_is_found_again_once_there_is_space_for_the_mark() {
     let disk = disk_with(2, 600);
@@ -200,7 +200,7 @@ fn further_damage_to_a_damaged_batch_is_found_too() {
     assert_eq!(opened.repairer.offer(&entry(2, 1, 600)).unwrap(), Offered::Kept);
     let repaired = Offered::Repaired(vec![LogIndex(2), LogIndex(3)]);
     assert_eq!(opened.repairer.offer(&entry(3, 1, 600)).unwrap(), repaired);
-    opened.repairer.clear_mark().unwrap();
+    opened.repairer.remove_suspect_file().unwrap();
     disk.crash();
     assert_eq!(model_of(&open_intact(&disk)).log, [entry(1, 1, 600), entry(2, 1, 600), entry(3, 1, 600)]);
 }
@@ -220,7 +220,7 @@ fn the_only_intact_slot_is_not_written_first() {
     }
 }
 
-/// A disk that runs an action while the mark is written.
+/// A disk that runs an action while the suspect file is written.
 struct Meanwhile {
     disk: Arc<dyn Disk>,
     then: Mutex<Option<Box<dyn FnOnce() + Send>>>,
@@ -269,7 +269,7 @@ fn an_entry_that_is_replaced_while_the_mark_is_written_is_not_missing() {
     let step = opened.reader.scrub().step(&mut opened.repairer, u64::MAX).unwrap();
     assert_eq!((step.damaged.len(), step.missing), (1, vec![]));
     assert_eq!(opened.reader.read(LogIndex(3), LogIndex(3), 0).unwrap(), [entry(3, 2, 10)]);
-    opened.repairer.clear_mark().unwrap();
+    opened.repairer.remove_suspect_file().unwrap();
 }
 
 #[test]

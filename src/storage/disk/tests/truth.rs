@@ -137,7 +137,7 @@ impl Truth {
         assert!(held >= missing, "{what}: memory holds entries before entry {missing}, which is missing");
     }
 
-    /// Gives a suspect node its missing entries. Restarts the node before and after the mark is cleared.
+    /// Gives a suspect node its missing entries. Restarts the node before and after the suspect file is removed.
     pub fn refill(&self, mut opened: OpenedLog, disk: &MemoryDisk, what: &str) {
         for missing in opened.repairer.missing() {
             let mut wrong = self.entry(missing.index).clone();
@@ -153,7 +153,7 @@ impl Truth {
         self.check_log(&again, what);
         let damage = &again.recovered.damage;
         assert!(damage.suspect && damage.missing.is_empty(), "{what}: before the mark is cleared: {damage:?}");
-        again.repairer.clear_mark().unwrap();
+        again.repairer.remove_suspect_file().unwrap();
         disk.crash();
         let intact = open(disk).unwrap_or_else(|error| panic!("{what}: refused after the mark was cleared: {error}"));
         assert_eq!(intact.recovered.damage, raftkv_raft::LogDamage::default(), "{what}");

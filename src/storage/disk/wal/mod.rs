@@ -14,7 +14,7 @@
 //! | `walk/` | reads the log batch by batch, and identifies damaged batches and unused segments |
 //! | `replay`, `map` | build the log from its batches, and know where entries lie and which are missing |
 //! | `slots` | term and vote |
-//! | `mark` | the durable mark of a node that is suspect |
+//! | `suspect_file` | the file that keeps a node suspect across restarts |
 //! | `recovery/` | reads and checks everything at start, and makes it durable again before the node uses it |
 //! | `writer`, `batching` | group commit: term and vote first, then all queued entries as one batch |
 //! | `reader` | reads entries that memory no longer holds, on another thread |
@@ -26,7 +26,6 @@
 mod allocator;
 mod batching;
 pub(crate) mod map;
-pub(crate) mod mark;
 pub(crate) mod prepare;
 pub(crate) mod reader;
 pub(crate) mod record;
@@ -41,6 +40,7 @@ pub(crate) mod sector;
 pub(crate) mod segment;
 mod settings;
 pub(crate) mod slots;
+pub(crate) mod suspect_file;
 pub(crate) mod usage;
 pub(crate) mod walk;
 pub(crate) mod window;

@@ -34,7 +34,7 @@ use raftkv_base::limits::ENTRY_DATA_BYTES_MAX;
 use raftkv_base::{Entry, EntryKind, LogIndex, Term};
 
 use super::sector::{
-    AlignedBuffer, BLOCK_BYTES, Part, SECTOR_BYTES, SECTOR_PAYLOAD_BYTES, SectorLocation, SectorMark, SectorTag,
+    AlignedBuffer, BLOCK_BYTES, Part, SECTOR_BYTES, SECTOR_PAYLOAD_BYTES, SectorLocation, SectorPhase, SectorTag,
     be_u32, be_u64, is_zero, seal,
 };
 use crate::limits::WAL_BATCH_BYTES_MAX;
@@ -277,7 +277,7 @@ impl BatchEncoder {
         records: impl Iterator<Item = RecordRef<'a>>,
         location: SectorLocation,
         tag: SectorTag,
-        mark: SectorMark,
+        phase: SectorPhase,
     ) -> &[u8] {
         let (length, limit) = (header.run.length, WAL_BATCH_BYTES_MAX);
         assert!(length <= limit, "a batch of {length} bytes exceeds its limit of {limit}");
@@ -306,7 +306,7 @@ impl BatchEncoder {
             let first_record = starts.peek().filter(|start| **start < end).map(|start| (start - begin) as u16);
             while starts.next_if(|start| *start < end).is_some() {}
             let location = SectorLocation { offset: location.offset + (i * SECTOR_BYTES) as u64, ..location };
-            seal(sector, location, tag, Part { number: i as u16, first_record }, mark);
+            seal(sector, location, tag, Part { number: i as u16, first_record }, phase);
         }
         blocks
     }
@@ -399,7 +399,7 @@ mod tests {
             let record = RecordRef { index: RUN.first, kind: RecordKind::Entry(EntryKind::Commands), data: &data };
             let (location, tag) = (SectorLocation { segment: 1, offset: 0 }, SectorTag { incarnation: 1, batch: 1 });
             encoder
-                .encode(&BatchHeader { run, previous: None }, [record].into_iter(), location, tag, SectorMark::First)
+                .encode(&BatchHeader { run, previous: None }, [record].into_iter(), location, tag, SectorPhase::First)
                 .to_vec()
         };
         let (mut used, mut random) = (BatchEncoder::default(), raftkv_base::Random::new(1));

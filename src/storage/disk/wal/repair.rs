@@ -30,12 +30,12 @@ use raftkv_base::{Entry, LogIndex};
 use raftkv_raft::MissingEntry;
 
 use super::map::{DamagedBatch, LogMap};
-use super::mark::{Mark, MarkedRange};
 use super::record::{BATCH_HEADER_BYTES, BatchEncoder, BatchHeader, RECORD_HEADER_BYTES, RecordKind, sectors_of};
 use super::salvage::{LogRecord, Lost, Salvaged};
 use super::scan::{Head, read_head, read_payload};
 use super::sector::{AlignedBuffer, BLOCK_BYTES, Part, SECTOR_BYTES, Sector, SectorLocation, SectorTag, inspect, seal};
 use super::segment::{Segment, segment_name};
+use super::suspect_file::{DamagedRange, SuspectFile};
 use super::window::{UNREADABLE, Window};
 use crate::disk::{Disk, may_write_again};
 use crate::error::Damage;
@@ -56,7 +56,7 @@ pub enum Offered {
 /// The progress of the repair, for status and logs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RepairProgress {
-    /// The mark is on disk.
+    /// The suspect file is on disk.
     pub suspect: bool,
     pub end_uncertain: bool,
     /// Batches that are still damaged.
@@ -67,11 +67,11 @@ pub struct RepairProgress {
     pub repaired: u64,
 }
 
-/// Knows which entries are missing, takes them back one by one, and removes the mark. Each wal has one repairer.
+/// Knows which entries are missing, takes them back one by one, and removes the suspect file. Each wal has one repairer.
 pub struct Repairer {
     disk: Arc<dyn Disk>,
     map: Arc<Mutex<LogMap>>,
-    mark: Option<Mark>,
+    suspect_file: Option<SuspectFile>,
     incarnation: u32,
     /// Offered entries by batch and index, for batches that are not complete yet.
     kept: BTreeMap<u64, BTreeMap<LogIndex, Entry>>,
@@ -82,25 +82,30 @@ pub struct Repairer {
     headers: Vec<Segment>,
     /// Segments that must be zeroed from an offset on.
     stray_bytes: Vec<(Segment, u64)>,
-    /// The mark must be removed, but still exists.
-    clears_mark: bool,
+    /// The suspect file must be removed, but still exists.
+    removes_suspect_file: bool,
     /// The full disk refused a write.
     is_waiting_for_space: bool,
 }
 
 impl Repairer {
-    pub(crate) fn new(disk: Arc<dyn Disk>, map: Arc<Mutex<LogMap>>, mark: Option<Mark>, incarnation: u32) -> Repairer {
+    pub(crate) fn new(
+        disk: Arc<dyn Disk>,
+        map: Arc<Mutex<LogMap>>,
+        suspect_file: Option<SuspectFile>,
+        incarnation: u32,
+    ) -> Repairer {
         Repairer {
             disk,
             map,
-            mark,
+            suspect_file,
             incarnation,
             kept: BTreeMap::new(),
             repaired: 0,
             unlabelled: BTreeSet::new(),
             headers: Vec::new(),
             stray_bytes: Vec::new(),
-            clears_mark: false,
+            removes_suspect_file: false,
             is_waiting_for_space: false,
         }
     }
@@ -113,8 +118,8 @@ impl Repairer {
     pub fn progress(&self) -> RepairProgress {
         let map = self.map.lock();
         RepairProgress {
-            suspect: self.mark.is_some(),
-            end_uncertain: self.mark.as_ref().is_some_and(|mark| mark.end_uncertain),
+            suspect: self.suspect_file.is_some(),
+            end_uncertain: self.suspect_file.as_ref().is_some_and(|suspect_file| suspect_file.end_uncertain),
             batches: map.damaged().len(),
             missing: map.missing().len(),
             repaired: self.repaired,
@@ -178,49 +183,49 @@ impl Repairer {
         self.is_waiting_for_space = false;
         self.repair_found()?;
         let repaired = self.repair_given_up()?;
-        if self.clears_mark && self.missing().is_empty() {
-            self.clear_mark()?;
+        if self.removes_suspect_file && self.missing().is_empty() {
+            self.remove_suspect_file()?;
         }
         Ok(repaired)
     }
 
-    /// Removes the mark, durably, unless the disk is too full even for that. The caller must know that the log's end is
+    /// Removes the suspect file, durably, unless the disk is too full even for that. The caller must know that the log's end is
     /// certain again.
     ///
     /// # Panics
     /// If entries are still missing.
-    pub fn clear_mark(&mut self) -> io::Result<()> {
+    pub fn remove_suspect_file(&mut self) -> io::Result<()> {
         let missing = self.missing();
         assert!(missing.is_empty(), "the mark can't be cleared while {missing:?} are missing");
-        self.clears_mark = true;
+        self.removes_suspect_file = true;
         self.repair_found()?;
         if self.is_waiting_for_space {
             return Ok(()); // some damage is still there
         }
-        match Mark::remove(&*self.disk) {
+        match SuspectFile::remove(&*self.disk) {
             Err(error) if may_write_again(&error) => self.is_waiting_for_space = true,
             removed => {
                 removed?;
-                (self.mark, self.clears_mark) = (None, false);
+                (self.suspect_file, self.removes_suspect_file) = (None, false);
             }
         }
         Ok(())
     }
 
-    /// Marks damage that was found while the node runs. The mark is durable when this returns, before anything else
+    /// Records damage that was found while the node runs. The suspect file is durable when this returns, before anything else
     /// changes.
-    pub(crate) fn mark(&mut self, ranges: Vec<MarkedRange>) -> io::Result<()> {
-        self.clears_mark = false;
-        let mut mark = self.mark.clone().unwrap_or_else(|| Mark::new(self.incarnation));
-        ranges.into_iter().for_each(|range| mark.add(range));
-        if self.mark.as_ref() != Some(&mark) {
-            mark.write(&*self.disk)?;
-            self.mark = Some(mark);
+    pub(crate) fn record_damage(&mut self, ranges: Vec<DamagedRange>) -> io::Result<()> {
+        self.removes_suspect_file = false;
+        let mut suspect_file = self.suspect_file.clone().unwrap_or_else(|| SuspectFile::new(self.incarnation));
+        ranges.into_iter().for_each(|range| suspect_file.add(range));
+        if self.suspect_file.as_ref() != Some(&suspect_file) {
+            suspect_file.write(&*self.disk)?;
+            self.suspect_file = Some(suspect_file);
         }
         Ok(())
     }
 
-    /// Takes damage that was found while the node runs, and that is marked already. The lost entries are missing from
+    /// Takes damage that was found while the node runs, and that is recorded already. The lost entries are missing from
     /// now on, even if the full disk refuses the other repairs.
     pub(crate) fn take(
         &mut self,
@@ -376,7 +381,7 @@ pub(super) fn rewrite_description(disk: &dyn Disk, batch: &DamagedBatch) -> io::
             sector.fill(0);
             sector[..BATCH_HEADER_BYTES].copy_from_slice(&header);
             let part = Part { number: 0, first_record: Some(BATCH_HEADER_BYTES as u16) };
-            seal(sector, location(0), tag_of(batch), part, window.segment.mark());
+            seal(sector, location(0), tag_of(batch), part, window.segment.phase());
         } else if may_pass_for_torn(&window.segment, sector, location(i)) {
             sector.fill(UNREADABLE);
         }
@@ -388,7 +393,7 @@ pub(super) fn rewrite_description(disk: &dyn Disk, batch: &DamagedBatch) -> io::
 fn may_pass_for_torn(segment: &Segment, sector: &[u8], location: SectorLocation) -> bool {
     match inspect(sector, location) {
         Sector::Zero | Sector::HalfWritten => true,
-        Sector::Invalid { .. } => segment.previous_use.is_some_and(|previous_use| previous_use.has_marked(sector)),
+        Sector::Invalid { .. } => segment.previous_use.is_some_and(|previous_use| previous_use.has_phase_of(sector)),
         Sector::Valid(..) => false,
     }
 }
@@ -403,7 +408,7 @@ pub(crate) fn remake(disk: &dyn Disk, batch: &DamagedBatch, found: &BTreeMap<Log
     let records = complete(batch, payload.salvage(&batch.written.run), found)?;
     let mut encoder = BatchEncoder::default();
     let records = records.iter().map(LogRecord::as_ref);
-    let after = encoder.encode(&header_of(batch), records, location, tag_of(batch), window.segment.mark());
+    let after = encoder.encode(&header_of(batch), records, location, tag_of(batch), window.segment.phase());
     let file = &window.segment.file;
     let block = BLOCK_BYTES as usize;
     let mut aligned = AlignedBuffer::default();

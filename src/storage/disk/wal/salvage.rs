@@ -183,7 +183,7 @@ mod tests {
 
     use super::*;
     use crate::wal::record::{BatchEncoder, BatchHeader, sectors_of};
-    use crate::wal::sector::{Sector, SectorLocation, SectorMark, SectorTag, inspect};
+    use crate::wal::sector::{Sector, SectorLocation, SectorPhase, SectorTag, inspect};
 
     const LOCATION: SectorLocation = SectorLocation { segment: 1, offset: 4096 };
     const TAG: SectorTag = SectorTag { incarnation: 1, batch: 1 };
@@ -197,7 +197,7 @@ mod tests {
         let run = EntryRange::from_entries(&entries.iter().collect::<Vec<_>>());
         let header = BatchHeader { run, previous: None };
         let blocks = BatchEncoder::default()
-            .encode(&header, entries.iter().map(RecordRef::from), LOCATION, TAG, SectorMark::First)
+            .encode(&header, entries.iter().map(RecordRef::from), LOCATION, TAG, SectorPhase::First)
             .to_vec();
         (run, blocks[..sectors_of(run.length) * SECTOR_BYTES].to_vec())
     }

@@ -5,7 +5,7 @@
 //! writing, it reads only the slots. That does no harm: a slot that is read during a write looks damaged, and is
 //! written once more.
 //!
-//! The scrub marks damage first, then hands it to the [`Repairer`], and reports it to the caller. The node is suspect
+//! The scrub records damage first, then hands it to the [`Repairer`], and reports it to the caller. The node is suspect
 //! from then on. Two kinds of damage are repaired at once: a damaged segment header, and bytes after a segment's last
 //! batch that belong to no batch.
 //!
@@ -20,12 +20,12 @@ use parking_lot::Mutex;
 use raftkv_raft::MissingEntry;
 
 use super::map::{BatchLocation, DamagedBatch, LogMap};
-use super::mark::MarkedRange;
 use super::record::BatchSummary;
 use super::repair::{Repairer, describe};
 use super::salvage::Salvaged;
 use super::segment::Segment;
 use super::slots::TermSlots;
+use super::suspect_file::DamagedRange;
 use super::walk::{Walk, WalkStep, WalkedBatch};
 use crate::disk::{Disk, is_full};
 use crate::error::OpenError;
@@ -54,7 +54,7 @@ pub struct ScrubStep {
     pub damaged: Vec<String>,
     /// [`crate::Wal::rewrite_slots`] must repair them, on the wal's thread.
     pub slots_are_damaged: bool,
-    /// The disk is too full for the mark. Nothing was repaired, and the pass is over.
+    /// The disk is too full for the suspect file. Nothing was repaired, and the pass is over.
     pub full_disk_error: Option<String>,
     /// The content of a part of the log is unknown, and nothing after it was read. The next start refuses this log, unless a
     /// later snapshot replaces that part. The pass is over.
@@ -113,7 +113,7 @@ impl Scrub {
         let mut step = ScrubStep { is_finished, slots_are_damaged, beyond_repair, ..ScrubStep::default() };
         (step.bytes_done, step.bytes_total) = (self.bytes_done, self.bytes_total);
         if !found.is_empty() {
-            match repairer.mark(found.ranges()) {
+            match repairer.record_damage(found.ranges()) {
                 Ok(()) => {}
                 Err(error) if is_full(&error) => {
                     let full_disk_error = Some(error.to_string());
@@ -174,14 +174,14 @@ impl Damages {
         headers.chain(stray_bytes).chain(self.batches.iter().map(describe)).collect()
     }
 
-    fn ranges(&self) -> Vec<MarkedRange> {
-        let headers = self.headers.iter().map(MarkedRange::for_header);
-        let stray_bytes = self.stray_bytes.iter().map(|(segment, offset)| MarkedRange::for_rest(segment, *offset));
-        let batches = self.batches.iter().map(|batch| MarkedRange::for_batch(&batch.location));
+    fn ranges(&self) -> Vec<DamagedRange> {
+        let headers = self.headers.iter().map(DamagedRange::for_header);
+        let stray_bytes = self.stray_bytes.iter().map(|(segment, offset)| DamagedRange::for_rest(segment, *offset));
+        let batches = self.batches.iter().map(|batch| DamagedRange::for_batch(&batch.location));
         headers.chain(stray_bytes).chain(batches).collect()
     }
 
-    /// Repairs damage that is marked already.
+    /// Repairs damage that is recorded already.
     fn repair(self, repairer: &mut Repairer) -> io::Result<()> {
         repairer.take(self.batches, self.headers, self.stray_bytes)
     }

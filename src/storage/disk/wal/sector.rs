@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   0                    492            494            496           500     504            511  512
-//!   | payload (492)      | sector number | first record | incarnation | crc32 | batch number | mark |
+//!   | payload (492)      | sector number | first record | incarnation | crc32 | batch number | phase |
 //!                         u16, in its     u16, in the    u32, not 0    u32     u56            0xA5 or 0xC3
 //!                         batch, from 0   payload; 0xffff: none begins here
 //! ```
@@ -46,17 +46,17 @@ const CHECKSUM: usize = INCARNATION + 4;
 const BATCH: usize = CHECKSUM + 4;
 const NO_RECORD: u16 = u16::MAX;
 
-/// The last byte of a sector. A new file has the first mark, and each reuse changes it. The marks differ in four bits from each
+/// The last byte of a sector. A new file has the first phase, and each reuse changes it. The phases differ in four bits from each
 /// other, from zero, and from each other's inverse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SectorMark {
+pub(crate) enum SectorPhase {
     First = 0xA5,
     Second = 0xC3,
 }
 
-impl SectorMark {
-    pub fn from_byte(byte: u8) -> Option<SectorMark> {
-        [SectorMark::First, SectorMark::Second].into_iter().find(|mark| *mark as u8 == byte)
+impl SectorPhase {
+    pub fn from_byte(byte: u8) -> Option<SectorPhase> {
+        [SectorPhase::First, SectorPhase::Second].into_iter().find(|phase| *phase as u8 == byte)
     }
 }
 
@@ -121,19 +121,19 @@ impl AlignedBuffer {
 }
 
 /// Writes the trailer of a sector that already holds its payload.
-pub(super) fn seal(sector: &mut [u8], location: SectorLocation, tag: SectorTag, part: Part, mark: SectorMark) {
+pub(super) fn seal(sector: &mut [u8], location: SectorLocation, tag: SectorTag, part: Part, phase: SectorPhase) {
     debug_assert!(tag.incarnation != 0 && tag.batch < 1 << 56);
     sector[NUMBER..FIRST_RECORD].copy_from_slice(&part.number.to_be_bytes());
     sector[FIRST_RECORD..INCARNATION].copy_from_slice(&part.first_record.unwrap_or(NO_RECORD).to_be_bytes());
     sector[INCARNATION..CHECKSUM].copy_from_slice(&tag.incarnation.to_be_bytes());
-    put_ending(sector, tag.batch, mark);
+    put_ending(sector, tag.batch, phase);
     let checksum = checksum(sector, location);
     sector[CHECKSUM..BATCH].copy_from_slice(&checksum.to_be_bytes());
 }
 
 /// Writes the bytes after the checksum.
-pub(super) fn put_ending(sector: &mut [u8], batch: u64, mark: SectorMark) {
-    sector[BATCH..].copy_from_slice(&(batch << 8 | mark as u64).to_be_bytes());
+pub(super) fn put_ending(sector: &mut [u8], batch: u64, phase: SectorPhase) {
+    sector[BATCH..].copy_from_slice(&(batch << 8 | phase as u64).to_be_bytes());
 }
 
 /// The batch number in the trailer, unchecked.
@@ -150,7 +150,7 @@ pub(crate) fn inspect(sector: &[u8], location: SectorLocation) -> Sector {
         return Sector::HalfWritten;
     }
     let tag = SectorTag { incarnation: be_u32(sector, INCARNATION), batch: batch_of(sector) };
-    let claims = (SectorMark::from_byte(sector[SECTOR_BYTES - 1]).is_some() && tag.incarnation != 0).then_some(tag);
+    let claims = (SectorPhase::from_byte(sector[SECTOR_BYTES - 1]).is_some() && tag.incarnation != 0).then_some(tag);
     let is_intact = be_u32(sector, CHECKSUM) == checksum(sector, location) || mutant(Guard::SectorChecked);
     if claims.is_none() || !is_intact {
         return Sector::Invalid { claims };
@@ -201,7 +201,7 @@ mod tests {
 
     fn sealed() -> Vec<u8> {
         let mut sector: Vec<u8> = (0..SECTOR_BYTES).map(|i| i as u8).collect();
-        seal(&mut sector, LOCATION, TAG, PART, SectorMark::First);
+        seal(&mut sector, LOCATION, TAG, PART, SectorPhase::First);
         sector
     }
 
@@ -225,7 +225,7 @@ mod tests {
         for length in 1..SECTOR_BYTES {
             let mut sector = sealed();
             sector[0] = 1; // a first byte of zero would make the prefix of one byte an unwritten sector
-            seal(&mut sector, LOCATION, TAG, PART, SectorMark::First);
+            seal(&mut sector, LOCATION, TAG, PART, SectorPhase::First);
             sector[length..].fill(0);
             assert_eq!(inspect(&sector, LOCATION), Sector::HalfWritten, "{length} bytes");
         }

@@ -20,7 +20,7 @@ use std::sync::{Arc, LazyLock};
 use raftkv_base::limits::LOG_FORMAT_VERSION;
 
 use super::reuse::{PreviousUse, infer_previous_use};
-use super::sector::{AlignedBuffer, BLOCK_BYTES, SectorMark, be_u32, be_u64};
+use super::sector::{AlignedBuffer, BLOCK_BYTES, SectorPhase, be_u32, be_u64};
 use super::window::read_around_damage;
 use crate::disk::{Disk, DiskFile};
 use crate::error::{Damage, OpenError};
@@ -123,9 +123,9 @@ impl Segment {
         segment_name(self.sequence)
     }
 
-    /// The mark with which new sectors end.
-    pub fn mark(&self) -> SectorMark {
-        PreviousUse::mark_after(self.previous_use)
+    /// The phase with which new sectors end.
+    pub fn phase(&self) -> SectorPhase {
+        PreviousUse::phase_after(self.previous_use)
     }
 
     /// Turns the unwritten sectors into zeros, in a buffer that was read at `offset`.

@@ -121,7 +121,7 @@ impl Wal {
         let taken = found.map.clone();
         let map = Arc::new(Mutex::new(found.map));
         let reader = LogReader::new(disk.clone(), map.clone());
-        let repairer = Repairer::new(disk.clone(), map.clone(), found.mark, found.tag.incarnation);
+        let repairer = Repairer::new(disk.clone(), map.clone(), found.suspect_file, found.tag.incarnation);
         let mut snapshots = Snapshots::new(disk.clone(), map.clone(), &found.snapshots, found.recovered.lacks_state());
         let spares = Arc::new(SpareSegments::new(disk.clone(), map.clone(), settings.segment_bytes));
         snapshots.obsolete.offer_segments_to(spares.clone());
@@ -359,7 +359,7 @@ impl Wal {
         let (segment, location) = self.allocator.allocate(extent)?;
         let header = BatchHeader { run, previous: self.previous };
         let records = entries.iter().map(|entry| RecordRef::from(*entry));
-        let blocks = self.encoder.encode(&header, records, location, self.tag, segment.mark());
+        let blocks = self.encoder.encode(&header, records, location, self.tag, segment.phase());
         let begun = self.timer.as_ref().map(|timer| (timer.clock)());
         let whole = segment.file.write_blocks(location.offset, blocks);
         if !mutant(Guard::ShortWriteNoticed) {

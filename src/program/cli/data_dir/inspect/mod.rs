@@ -11,8 +11,8 @@ use std::str::FromStr;
 use clap::{Args, ValueHint};
 use raftkv_base::{EntryId, LogIndex, Members, NodeId};
 use raftkv_disk::{
-    Damage, ExaminedHistory, ExaminedSnapshot, InspectedLog, InspectedSegment, Inspection, Mark, OBSOLETE_ENDING,
-    OpenError, Scope, SegmentState, StoppedDir, inspect,
+    Damage, ExaminedHistory, ExaminedSnapshot, InspectedLog, InspectedSegment, Inspection, OBSOLETE_ENDING, OpenError,
+    Scope, SegmentState, StoppedDir, SuspectFile, inspect,
 };
 use serde_json::{Value, json};
 
@@ -171,7 +171,7 @@ fn facts(found: &Inspection) -> Vec<(&'static str, String)> {
     facts.extend(found.members.as_ref().map(|members| ("members", members_text(members))));
     facts.extend(found.level.map(|level| ("feature level", level.to_string())));
     facts.push(("log", log_text(found)));
-    facts.extend(found.mark.as_ref().map(|mark| ("marked", mark_text(mark))));
+    facts.extend(found.suspect_file.as_ref().map(|suspect_file| ("marked", suspect_file_text(suspect_file))));
     facts.extend(
         found
             .backup
@@ -195,11 +195,12 @@ fn log_text(found: &Inspection) -> String {
     }
 }
 
-fn mark_text(mark: &Mark) -> String {
-    let locations = mark.ranges.iter().map(|location| format!("{} from byte {}", location.file, location.offset));
+fn suspect_file_text(suspect_file: &SuspectFile) -> String {
+    let locations =
+        suspect_file.ranges.iter().map(|location| format!("{} from byte {}", location.file, location.offset));
     let mut locations: Vec<String> = locations.collect();
-    locations.extend(mark.more.then(|| "more places".to_string()));
-    let end = if mark.end_uncertain { ", and may have lost its end" } else { "" };
+    locations.extend(suspect_file.more.then(|| "more places".to_string()));
+    let end = if suspect_file.end_uncertain { ", and may have lost its end" } else { "" };
     format!("the log was damaged{end}: {}; the node removes this mark when nothing is missing", locations.join(", "))
 }
 
@@ -275,7 +276,7 @@ fn json(found: &Inspection) -> Value {
         "members": found.members.as_deref().map(members_json),
         "level": found.level,
         "log": found.log.map(|log| json!({ "after": id(log.start), "last": id(log.last) })),
-        "mark": found.mark.as_ref().map(mark_json),
+        "mark": found.suspect_file.as_ref().map(suspect_file_json),
         "backup": found.backup.as_ref().map(|backup| json!({
             "index": backup.index.0, "revision": backup.revision.0, "ended_ms": backup.ended_ms,
         })),
@@ -325,13 +326,13 @@ fn damage_json(damage: &Damage) -> Value {
     })
 }
 
-fn mark_json(mark: &Mark) -> Value {
-    let locations = mark.ranges.iter();
+fn suspect_file_json(suspect_file: &SuspectFile) -> Value {
+    let locations = suspect_file.ranges.iter();
     json!({
-        "end_uncertain": mark.end_uncertain,
+        "end_uncertain": suspect_file.end_uncertain,
         "places": locations.map(|location| json!({ "file": location.file, "byte": location.offset, "bytes": location.bytes }))
             .collect::<Vec<_>>(),
-        "more": mark.more,
+        "more": suspect_file.more,
     })
 }
 

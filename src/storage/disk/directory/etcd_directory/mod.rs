@@ -17,7 +17,7 @@
 //! |---|---|
 //! | this one | finds the node's files, and refuses a directory in which it is unknown which data count |
 //! | `fence` | the names on which etcd fails |
-//! | `start_mark` | notices a copy that was put back over a part of `member` |
+//! | `start_file` | notices a copy that was put back over a part of `member` |
 //! | `takeover` | the steps of a takeover and of a first start, safe across a crash |
 //! | `flat` | the flat layout: its fence, the signs of a wipe, and a takeover that 0.3.1 has left unfinished |
 //! | `relocation` | moves the files of the flat layout into `member` |
@@ -26,7 +26,7 @@
 mod fence;
 mod flat;
 mod relocation;
-mod start_mark;
+mod start_file;
 mod takeover;
 #[cfg(test)]
 mod tests;
@@ -142,7 +142,7 @@ fn check_member_is_whole(member: &Path) -> Result<(), OpenError> {
     if !fence::is_log_fenced(&member.join(ETCD_LOG)) && !mutant(Guard::WipeNoticed) {
         return Err(half_wiped(member, ETCD_LOG, &format!("mkdir -p {shown}/{ETCD_LOG}/{LOG_FENCE}")));
     }
-    start_mark::check(member)
+    start_file::check(member)
 }
 
 /// With `--wal-dir`, etcd's folder `member` holds only `snap`, so its removal is a whole wipe. Otherwise a missing link more

@@ -25,7 +25,7 @@ use raftkv_base::limits::DISK_LOW_WATER_BYTES;
 use super::{
     ETCD_LOG, ETCD_SNAP, FLAT_FENCE, KEPT, LOG_FENCE, MEMBER, NODE_FOLDER, STAGING, UNUSED, check_folders_are_readable,
     check_has_database_fence, check_is_unambiguous, fence, flat, has, has_node, is_mount_point, node_folder, refusal,
-    relocation, start_mark, trial,
+    relocation, start_file, trial,
 };
 use crate::directory::data_dir::{DataDir, create_directory, random_u128};
 use crate::directory::identity::{IDENTITY_FILE, Identity, Wanted};
@@ -293,7 +293,7 @@ impl TakeoverDirectory {
         fence::fence_member(&self.member)?;
         fence::remove_temporary_fence(&self.path)?;
         remove(&self.member.join(STAGING))?;
-        Ok(start_mark::advance(&self.member)?)
+        Ok(start_file::advance(&self.member)?)
     }
 
     /// Moves etcd's folders into `member/kept_name`, and ends the temporary fence.

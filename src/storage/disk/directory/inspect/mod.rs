@@ -30,11 +30,11 @@ use crate::error::{Damage, OpenError};
 use crate::snapshot::{ExaminedHistory, ExaminedSnapshot, FoundSnapshots, HistoryFile, SNAPSHOT_DIR, SnapshotAbout};
 use crate::wal::WalSettings;
 use crate::wal::map::LogOrigin;
-use crate::wal::mark::{Mark, SUSPECT_FILE};
 use crate::wal::recovery::{Cut, Names, Progress, ScannedLog, check_never_used, missing_term};
 use crate::wal::repair;
 use crate::wal::segment::{WAL_DIR, segment_name};
 use crate::wal::slots::SlotsFound;
+use crate::wal::suspect_file::{SUSPECT_FILE, SuspectFile};
 use crate::wal::walk::WalkedBatch;
 
 /// The files to read.
@@ -54,7 +54,7 @@ pub struct Inspection {
     /// `None`: the term file is damaged or missing.
     pub hard_state: Option<HardState>,
     /// The node can't vouch for its whole log, because of earlier damage.
-    pub mark: Option<Mark>,
+    pub suspect_file: Option<SuspectFile>,
     pub backup: Option<TakenBackup>,
     /// Ascending. Empty with [`Scope::Log`].
     pub snapshots: Vec<ExaminedSnapshot>,
@@ -89,7 +89,7 @@ pub struct InspectedLog {
 struct Known<'a> {
     cluster: Option<ClusterId>,
     slots: Option<&'a SlotsFound>,
-    mark: Option<&'a Mark>,
+    suspect_file: Option<&'a SuspectFile>,
 }
 
 /// Reads a data directory. `on_read` gets the number of bytes that were read, and their total. An error means that a file
@@ -119,8 +119,8 @@ pub fn inspect(disk: &Arc<dyn Disk>, scope: Scope, on_read: &mut dyn FnMut(u64, 
         found.examine_snapshots(&**disk, &files, &mut |read| on_read(read, bytes_total))?;
     }
     if let Some(snapshots) = found.take(FoundSnapshots::list(&**disk, cluster))? {
-        let mark = found.mark.clone();
-        let known = Known { cluster, slots: slots.as_ref(), mark: mark.as_ref() };
+        let suspect_file = found.suspect_file.clone();
+        let known = Known { cluster, slots: slots.as_ref(), suspect_file: suspect_file.as_ref() };
         found.read_log(disk, snapshots, &known, &mut |read| on_read(files.snapshot_bytes + read, bytes_total))?;
     }
     match found.log {
@@ -138,7 +138,7 @@ pub fn inspect(disk: &Arc<dyn Disk>, scope: Scope, on_read: &mut dyn FnMut(u64, 
 impl Inspection {
     /// Whether there is no damage, and none from earlier that a node still has to repair.
     pub fn is_intact(&self) -> bool {
-        self.damage.is_empty() && self.mark.is_none() && self.refusal.is_none()
+        self.damage.is_empty() && self.suspect_file.is_none() && self.refusal.is_none()
     }
 
     /// Takes note of an error that ends a start.
@@ -164,12 +164,12 @@ impl Inspection {
 
     /// Reads the files that a start can do without.
     fn read_small_files(&mut self, disk: &dyn Disk) -> Result<(), OpenError> {
-        self.mark = Mark::read(disk)?;
-        if self.mark.as_ref().is_some_and(|mark| mark.since == 0) {
+        self.suspect_file = SuspectFile::read(disk)?;
+        if self.suspect_file.as_ref().is_some_and(|suspect_file| suspect_file.since == 0) {
             let what = "it fails its checksum or can't be read, so a node treats its whole log as damaged";
             self.damage.push(Damage::new(SUSPECT_FILE, what));
         }
-        if crate::has_conflict_mark(disk)? {
+        if crate::has_conflict_file(disk)? {
             self.notes.push(
                 "two histories exist, so a node serves nothing from this copy; see raftkv manual on-call#two-histories"
                     .into(),
@@ -254,7 +254,7 @@ impl Inspection {
         self.damage.append(&mut lost);
         match self.take(read)? {
             Some(Some(scanned)) => self.judge_log(scanned, snapshots, known),
-            Some(None) => self.take(check_never_used(known.slots, known.cluster, known.mark)).map(|_| ()),
+            Some(None) => self.take(check_never_used(known.slots, known.cluster, known.suspect_file)).map(|_| ()),
             None => Ok(()),
         }
     }
@@ -326,7 +326,7 @@ fn judge(
     let settings = WalSettings { log_memory_bytes_max: 0, ..WalSettings::default() };
     let mut ignore = |_| {};
     let progress = &mut Progress::for_batches(&mut ignore, on_batch);
-    ScannedLog::read(disk, origin, &names, known.slots, known.mark.cloned(), &settings, progress).map(Some)
+    ScannedLog::read(disk, origin, &names, known.slots, known.suspect_file.cloned(), &settings, progress).map(Some)
 }
 
 /// The files in the folders of a data directory, except for the log.

@@ -14,18 +14,18 @@ use crate::error::{Damage, NoSpaceForLog, OpenError};
 use crate::snapshot::FoundSnapshots;
 use crate::wal::WalSettings;
 use crate::wal::map::{LogMap, LogOrigin};
-use crate::wal::mark::Mark;
 use crate::wal::prepare::prepare_at_once;
 use crate::wal::sector::SectorTag;
 use crate::wal::segment::{FIRST_SEQUENCE, SEGMENT_HEADER_BYTES, WAL_DIR};
 use crate::wal::slots::{SlotsFound, TermSlots};
+use crate::wal::suspect_file::SuspectFile;
 
 /// Returns an error if this node had a log before. A missing log is then damage, not a first start. SAFETY: a node that
 /// starts again from an emptied directory could vote twice in one term.
 pub(crate) fn check_never_used(
     slots: Option<&SlotsFound>,
     cluster: Option<ClusterId>,
-    mark: Option<&Mark>,
+    suspect_file: Option<&SuspectFile>,
 ) -> Result<(), OpenError> {
     if mutant(Guard::LostLogNoticed) {
         return Ok(());
@@ -34,7 +34,7 @@ pub(crate) fn check_never_used(
     if let Some(cluster) = cluster {
         return gone(format!("this node belongs to cluster {cluster}"));
     }
-    if mark.is_some() {
+    if suspect_file.is_some() {
         return gone("it was marked as damaged".into());
     }
     match slots.map(|slots| slots.state().term) {
@@ -61,7 +61,7 @@ pub(super) fn create(disk: &dyn Disk, names: &Names, settings: &WalSettings) -> 
         tag: SectorTag { incarnation: 1, batch: 1 },
         previous: None,
         map: LogMap::new(LogOrigin::default()),
-        mark: None,
+        suspect_file: None,
         recovered: Recovered::default(),
         snapshots: FoundSnapshots::default(),
         state: None,

@@ -28,7 +28,6 @@ pub use stored::StoredLog;
 
 use super::WalSettings;
 use super::map::{LogMap, LogOrigin};
-use super::mark::Mark;
 use super::prepare::remove_prepared;
 use super::record::BatchSummary;
 use super::replay::Replay;
@@ -36,6 +35,7 @@ use super::scan::{Corruption, rest_is_zero};
 use super::sector::SectorTag;
 use super::segment::{SEGMENT_HEADER_BYTES, Segment, WAL_DIR, segment_name};
 use super::slots::{SlotsFound, TERM_FILE, TermSlots};
+use super::suspect_file::SuspectFile;
 use super::walk::{LogEnd, Walk, WalkStep};
 use super::window::Window;
 use crate::disk::{Disk, may_write_again};
@@ -61,7 +61,7 @@ pub struct RecoveryReport {
     /// The damaged snapshots, if none is intact, and another node must send the state.
     pub lost_state: Vec<String>,
     pub cut: Option<Cut>,
-    /// One sentence for each damaged location. If there are any, the suspect mark is on disk.
+    /// One sentence for each damaged location. If there are any, the suspect file is on disk.
     pub damaged: Vec<String>,
     /// One sentence for each torn write that was cut, each term slot that was rewritten, each damaged snapshot, and each
     /// damaged part of the log that a snapshot replaces.
@@ -104,7 +104,7 @@ pub(crate) struct Recovery {
     /// The last batch of the log.
     pub previous: Option<BatchSummary>,
     pub map: LogMap,
-    pub mark: Option<Mark>,
+    pub suspect_file: Option<SuspectFile>,
     pub recovered: Recovered,
     pub snapshots: FoundSnapshots,
     /// `None`: there is no intact snapshot.
@@ -118,7 +118,7 @@ pub(crate) fn recover(
     cluster: Option<ClusterId>,
     report: &mut dyn FnMut(ReadSoFar),
 ) -> Result<Recovery, OpenError> {
-    let Found { names, snapshots, slots, mark, log } = Found::read(disk, settings, cluster, report)?;
+    let Found { names, snapshots, slots, suspect_file, log } = Found::read(disk, settings, cluster, report)?;
     match (log, slots) {
         (Some((scanned, state)), Some(slots)) => {
             let unused = scanned.waiting.last().map(|last| last.sequence).filter(|_| scanned.uncertain.is_none());
@@ -135,7 +135,7 @@ pub(crate) fn recover(
             settled
         }
         (_, slots) if names.sequences.is_empty() => {
-            check_never_used(slots.as_ref(), cluster, mark.as_ref())?;
+            check_never_used(slots.as_ref(), cluster, suspect_file.as_ref())?;
             Ok(create(&**disk, &names, settings)?)
         }
         _ => Err(missing_term().into()),
@@ -148,7 +148,7 @@ struct Found {
     snapshots: FoundSnapshots,
     /// `None`: there is no term file.
     slots: Option<SlotsFound>,
-    mark: Option<Mark>,
+    suspect_file: Option<SuspectFile>,
     /// The log, and the state of the newest intact snapshot. `None`: there is no log, or no term file.
     log: Option<(ScannedLog, Option<LoadedState>)>,
 }
@@ -162,7 +162,7 @@ impl Found {
     ) -> Result<Found, OpenError> {
         let mut snapshots = FoundSnapshots::list(&**disk, cluster)?;
         let slots = SlotsFound::read(&**disk)?;
-        let mark = Mark::read(&**disk)?;
+        let suspect_file = SuspectFile::read(&**disk)?;
         let history = snapshots.history.live();
         let budget = || settings.load_budget.clone();
         let newest = snapshots.load_ahead(&**disk, budget()).map(|loading| loading.with_history(disk, &history));
@@ -173,7 +173,8 @@ impl Found {
                 let (Some(segments), Some(slots)) = (names.segments(), &slots) else { return Ok((names, None)) };
                 progress.begin(segments, snapshots.bytes_to_load());
                 let (_, origin) = snapshots.origin();
-                let scanned = ScannedLog::read(disk, origin, &names, Some(slots), mark.clone(), settings, progress)?;
+                let scanned =
+                    ScannedLog::read(disk, origin, &names, Some(slots), suspect_file.clone(), settings, progress)?;
                 Ok((names, Some(scanned)))
             })
         });
@@ -200,7 +201,7 @@ impl Found {
             }
             _ => None,
         };
-        Ok(Found { names, snapshots, slots, mark, log })
+        Ok(Found { names, snapshots, slots, suspect_file, log })
     }
 }
 
@@ -231,8 +232,8 @@ pub(crate) struct ScannedLog {
     active: Segment,
     /// The prepared segments after `active`.
     waiting: Vec<Segment>,
-    /// The suspect mark of an earlier start.
-    mark: Option<Mark>,
+    /// The suspect file of an earlier start.
+    suspect_file: Option<SuspectFile>,
 }
 
 impl ScannedLog {
@@ -242,7 +243,7 @@ impl ScannedLog {
         origin: LogOrigin,
         names: &Names,
         slots: Option<&SlotsFound>,
-        mark: Option<Mark>,
+        suspect_file: Option<SuspectFile>,
         settings: &WalSettings,
         progress: &mut Progress<'_>,
     ) -> Result<ScannedLog, OpenError> {
@@ -279,7 +280,7 @@ impl ScannedLog {
             location: at,
             what: "a batch from the log's end was written to a wrong place, and is missing here".into(),
         });
-        Ok(ScannedLog { uncertain: corruption.or(misdirected), walk, replay, cut, active, waiting, mark })
+        Ok(ScannedLog { uncertain: corruption.or(misdirected), walk, replay, cut, active, waiting, suspect_file })
     }
 
     /// Compares the log with the term file, and with the cluster of the directory or of its snapshots.
@@ -319,11 +320,11 @@ impl ScannedLog {
     ///
     /// The other reason is a cut: consensus cuts the log before a missing entry, and may thereby remove acknowledged
     /// entries. The disk does not record a cut. Recovery infers it from a batch that replaces a missing entry in the
-    /// same term. Without a mark, or if the cut is older than the mark, the case is settled.
+    /// same term. Without a suspect file, or if the cut is older than the suspect file, the case is settled.
     fn end_uncertain(&self) -> bool {
-        let is_cut = |mark: &Mark| self.replay.cut_in >= mark.since.max(1);
-        let marked = |mark: &Mark| mark.end_uncertain || is_cut(mark);
-        self.uncertain.is_some() || self.mark.as_ref().is_some_and(marked)
+        let is_cut = |suspect_file: &SuspectFile| self.replay.cut_in >= suspect_file.since.max(1);
+        let marked = |suspect_file: &SuspectFile| suspect_file.end_uncertain || is_cut(suspect_file);
+        self.uncertain.is_some() || self.suspect_file.as_ref().is_some_and(marked)
     }
 }
 

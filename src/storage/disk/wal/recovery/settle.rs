@@ -1,14 +1,14 @@
 //! Makes the checked log durable again, before the node uses it. The steps, in this order:
 //!
 //! 1. Heads of snapshots that may exist only in the page cache are written again.
-//! 2. If any durable data is damaged, the suspect mark becomes durable before anything else changes (`mark`).
+//! 2. If any durable data is damaged, the suspect file becomes durable before anything else changes (`suspect_file`).
 //! 3. Damaged headers of segments are remade, and damaged batches are labelled (`repair`). A labelled batch has a first
 //!    sector that says what the batch held, and counts as damaged even if its neighbours are damaged later.
 //! 4. All ranges that earlier starts repaired are written again.
 //! 5. The last batch is written again. The space after it is zeroed: as far as a torn write can reach, or to the
 //!    segment's end if the log's end is damaged.
 //! 6. Damaged batches are remade if they lack no entry that the log still needs.
-//! 7. Prepared segments are zeroed as far as a torn write can reach, or to their end if the mark names them. The term slots
+//! 7. Prepared segments are zeroed as far as a torn write can reach, or to their end if the suspect file names them. The term slots
 //!    are rewritten.
 //!
 //! After a killed process or a failed fsync, the page cache can hold bytes that are not on disk. A later fsync does not
@@ -35,7 +35,6 @@ use crate::error::{Damage, OpenError};
 use crate::snapshot::{FoundSnapshots, LoadedState};
 use crate::wal::WalSettings;
 use crate::wal::map::{DamagedBatch, LogMap};
-use crate::wal::mark::{Mark, MarkedRange};
 use crate::wal::prepare::prepare_at_once;
 use crate::wal::record::extent_max;
 use crate::wal::repair;
@@ -44,6 +43,7 @@ use crate::wal::scan::Corruption;
 use crate::wal::sector::SectorTag;
 use crate::wal::segment::{SEGMENT_HEADER_BYTES, Segment, WAL_DIR, rewrite, segment_name};
 use crate::wal::slots::SlotsFound;
+use crate::wal::suspect_file::{DamagedRange, SuspectFile};
 
 /// The index of a Members entry, and its content.
 type MembersEntry = (LogIndex, Arc<Members>);
@@ -70,7 +70,7 @@ impl ScannedLog {
         })?;
         let warnings = snapshots.warnings.iter().cloned().chain(self.warnings(&slots)).collect();
         let damaged = self.damaged();
-        let mark = self.mark(disk, incarnation)?;
+        let suspect_file = self.record_damage(disk, incarnation)?;
         if self.uncertain.is_some() {
             // A file that nobody needs may have been the only sign that the log has lost its end.
             remove_unneeded(disk, &snapshots, &names)?;
@@ -82,8 +82,9 @@ impl ScannedLog {
         self.repair_dead(disk)?;
         self.resize_empty(disk, settings)?;
         let waiting = std::mem::take(&mut self.waiting);
-        let may_have_damage =
-            |segment: &Segment| self.uncertain.is_some() || mark.as_ref().is_some_and(|mark| mark.names(segment));
+        let may_have_damage = |segment: &Segment| {
+            self.uncertain.is_some() || suspect_file.as_ref().is_some_and(|suspect_file| suspect_file.names(segment))
+        };
         let ready = settle_waiting(disk, waiting, settings, may_have_damage)?;
         // The folder's own name was durable before the first segment got its name.
         disk.sync_dir(WAL_DIR)?;
@@ -109,7 +110,7 @@ impl ScannedLog {
             last_index: map.last(),
             entries: entries.into(),
         };
-        let damage = log_damage(mark.as_ref(), &map);
+        let damage = log_damage(suspect_file.as_ref(), &map);
         let (applied, members) = match &state {
             Some(LoadedState { about, .. }) => {
                 let applied = about.last.index;
@@ -123,7 +124,20 @@ impl ScannedLog {
         let tag = SectorTag { incarnation, batch: self.walk.batch };
         let previous = self.walk.previous;
         let active = self.active;
-        Ok(Recovery { slots, active, offset, ready, tag, previous, map, mark, recovered, snapshots, state, report })
+        Ok(Recovery {
+            slots,
+            active,
+            offset,
+            ready,
+            tag,
+            previous,
+            map,
+            suspect_file,
+            recovered,
+            snapshots,
+            state,
+            report,
+        })
     }
 
     /// If the log is empty, its segment gets the size in the settings. It is replaced, not removed: without a segment, the
@@ -181,31 +195,31 @@ impl ScannedLog {
         headers.chain(stray_bytes).chain(batches).chain(end).collect()
     }
 
-    /// Returns the mark that is valid from now on, after making it durable. `None`: the node is not suspect.
-    fn mark(&self, disk: &dyn Disk, incarnation: u32) -> io::Result<Option<Mark>> {
-        let headers = self.walk.headers.iter().map(MarkedRange::for_header);
+    /// Returns the suspect file that is valid from now on, after making it durable. `None`: the node is not suspect.
+    fn record_damage(&self, disk: &dyn Disk, incarnation: u32) -> io::Result<Option<SuspectFile>> {
+        let headers = self.walk.headers.iter().map(DamagedRange::for_header);
         let stray_bytes = self
             .walk
             .stray_bytes
             .iter()
-            .map(|(segment, corruption)| MarkedRange::for_rest(segment, corruption.location.offset));
-        let batches = self.replay.map.damaged().values().map(|batch| MarkedRange::for_batch(&batch.location));
-        let end = self.uncertain.iter().map(|_| MarkedRange::for_rest(&self.active, self.walk.at().offset));
-        let ranges: Vec<MarkedRange> = headers.chain(stray_bytes).chain(batches).chain(end).collect();
-        if ranges.is_empty() && self.mark.is_none() {
+            .map(|(segment, corruption)| DamagedRange::for_rest(segment, corruption.location.offset));
+        let batches = self.replay.map.damaged().values().map(|batch| DamagedRange::for_batch(&batch.location));
+        let end = self.uncertain.iter().map(|_| DamagedRange::for_rest(&self.active, self.walk.at().offset));
+        let ranges: Vec<DamagedRange> = headers.chain(stray_bytes).chain(batches).chain(end).collect();
+        if ranges.is_empty() && self.suspect_file.is_none() {
             return Ok(None);
         }
-        let mut mark = self.mark.clone().unwrap_or_else(|| Mark::new(incarnation));
-        mark.end_uncertain = self.end_uncertain();
-        ranges.into_iter().for_each(|range| mark.add(range));
-        // `since` is 0 if the mark could not be read. Then the mark is written anew.
-        let is_new = self.mark.as_ref() != Some(&mark) || mark.since == 0;
-        if is_new && !mutant(Guard::MarkFirst) {
-            mark.write(disk)?;
+        let mut suspect_file = self.suspect_file.clone().unwrap_or_else(|| SuspectFile::new(incarnation));
+        suspect_file.end_uncertain = self.end_uncertain();
+        ranges.into_iter().for_each(|range| suspect_file.add(range));
+        // `since` is 0 if the suspect file could not be read. Then the suspect file is written anew.
+        let is_new = self.suspect_file.as_ref() != Some(&suspect_file) || suspect_file.since == 0;
+        if is_new && !mutant(Guard::SuspectFileFirst) {
+            suspect_file.write(disk)?;
         } else {
-            Mark::make_durable(disk)?; // this needs no space
+            SuspectFile::make_durable(disk)?; // this needs no space
         }
-        Ok(Some(mark))
+        Ok(Some(suspect_file))
     }
 
     /// Repairs the damage of this start first. After that, every range that earlier starts repaired can be read and
@@ -219,17 +233,17 @@ impl ScannedLog {
             .stray_bytes
             .iter()
             .try_for_each(|(segment, corruption)| segment.clear_from(corruption.location.offset))?;
-        self.mark.iter().try_for_each(|earlier| self.rewrite_marked(disk, earlier))
+        self.suspect_file.iter().try_for_each(|earlier| self.rewrite_damaged(disk, earlier))
     }
 
-    fn rewrite_marked(&self, disk: &dyn Disk, mark: &Mark) -> Result<(), OpenError> {
+    fn rewrite_damaged(&self, disk: &dyn Disk, suspect_file: &SuspectFile) -> Result<(), OpenError> {
         let (end, last) = (self.walk.at(), self.active.sequence);
         for sequence in self.replay.map.origin().segment..=last {
             let segment = Segment::open(disk, sequence)?;
             let end = if sequence == last { end.offset } else { segment.bytes };
             let name = segment.name();
-            let all = mark.more.then_some((0, end));
-            let marked = mark.ranges.iter().filter(|range| range.file == name);
+            let all = suspect_file.more.then_some((0, end));
+            let marked = suspect_file.ranges.iter().filter(|range| range.file == name);
             let marked = marked.map(|range| (range.offset, range.offset.saturating_add(range.bytes)));
             for (from, to) in all.into_iter().chain(marked) {
                 rewrite(&*segment.file, from, to.min(end))?;
@@ -275,10 +289,10 @@ fn remove_unneeded(disk: &dyn Disk, snapshots: &FoundSnapshots, names: &Names) -
     names.remove_outdated(disk)
 }
 
-fn log_damage(mark: Option<&Mark>, map: &LogMap) -> raftkv_raft::LogDamage {
+fn log_damage(suspect_file: Option<&SuspectFile>, map: &LogMap) -> raftkv_raft::LogDamage {
     raftkv_raft::LogDamage {
-        suspect: mark.is_some(),
-        end_uncertain: mark.is_some_and(|mark| mark.end_uncertain),
+        suspect: suspect_file.is_some(),
+        end_uncertain: suspect_file.is_some_and(|suspect_file| suspect_file.end_uncertain),
         missing: map.missing(),
     }
 }

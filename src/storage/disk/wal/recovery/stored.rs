@@ -38,9 +38,9 @@ impl StoredLog {
         report: &mut dyn FnMut(ReadSoFar),
     ) -> Result<StoredLog, OpenError> {
         let settings = WalSettings { log_memory_bytes_max: 0, ..WalSettings::default() };
-        let Found { snapshots, slots, mark, log, .. } = Found::read(disk, &settings, Some(cluster), report)?;
+        let Found { snapshots, slots, suspect_file, log, .. } = Found::read(disk, &settings, Some(cluster), report)?;
         let Some((scanned, state)) = log else {
-            check_never_used(slots.as_ref(), Some(cluster), mark.as_ref())?;
+            check_never_used(slots.as_ref(), Some(cluster), suspect_file.as_ref())?;
             return Err(missing_term().into());
         };
         let end_uncertain = scanned.end_uncertain();
@@ -52,7 +52,8 @@ impl StoredLog {
         let applied = state.as_ref().map_or(LogIndex::ZERO, |state| state.about.last.index);
         let missing = map.missing().iter().map(|lost| lost.index).find(|index| *index > applied);
         let last = EntryId { index: map.last(), term: map.last_term() };
-        let is_damaged = mark.is_some() || end_uncertain || !map.damaged().is_empty() || !snapshots.damaged.is_empty();
+        let is_damaged =
+            suspect_file.is_some() || end_uncertain || !map.damaged().is_empty() || !snapshots.damaged.is_empty();
         let written_at = disk.written_at(&scanned.active.name())?;
         let reader = LogReader::new(Arc::clone(disk), Arc::new(Mutex::new(map)));
         Ok(StoredLog { state, reader, last, missing, end_uncertain, is_damaged, written_at })

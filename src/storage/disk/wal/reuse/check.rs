@@ -37,10 +37,10 @@ impl SpareCheck {
         let mut buffer = AlignedBuffer::default();
         let header = buffer.take(SEGMENT_HEADER_BYTES as usize);
         file.read_blocks(0, header)?;
-        let mark = PreviousUse::mark_after(PreviousUse::find(header, spare.sequence));
+        let phase = PreviousUse::phase_after(PreviousUse::find(header, spare.sequence));
         // The disk may misplace the new header. A start repairs a missing header, but refuses that of another segment.
         write_zeros(&*file, 0, SEGMENT_HEADER_BYTES)?;
-        let previous_use = PreviousUse { sequence: spare.sequence, last_batch: 0, mark };
+        let previous_use = PreviousUse { sequence: spare.sequence, last_batch: 0, phase };
         Ok(SpareCheck { file, offset: SEGMENT_HEADER_BYTES, bytes, previous_use, buffer })
     }
 

@@ -12,7 +12,7 @@ use std::io;
 use super::PreviousUse;
 use crate::disk::{Disk, DiskFile};
 use crate::snapshot::segments_on_disk;
-use crate::wal::sector::{BLOCK_BYTES, SECTOR_BYTES, Sector, SectorLocation, SectorMark, inspect};
+use crate::wal::sector::{BLOCK_BYTES, SECTOR_BYTES, Sector, SectorLocation, SectorPhase, inspect};
 use crate::wal::segment::{FIRST_SEQUENCE, SEGMENT_HEADER_BYTES};
 use crate::wal::window::read_around_damage;
 
@@ -51,9 +51,9 @@ pub(crate) fn infer_previous_use(
 
 /// Finds the segment before `first_on_disk` for which the sector at `offset` is valid.
 fn use_that_wrote(sector: &[u8], offset: u64, first_on_disk: u64) -> Option<PreviousUse> {
-    let mark = SectorMark::from_byte(sector[SECTOR_BYTES - 1])?;
+    let phase = SectorPhase::from_byte(sector[SECTOR_BYTES - 1])?;
     (FIRST_SEQUENCE..first_on_disk).rev().take(CANDIDATES_MAX).find_map(|sequence| {
         let Sector::Valid(tag, _) = inspect(sector, SectorLocation { segment: sequence, offset }) else { return None };
-        Some(PreviousUse { sequence, last_batch: tag.batch, mark })
+        Some(PreviousUse { sequence, last_batch: tag.batch, phase })
     })
 }

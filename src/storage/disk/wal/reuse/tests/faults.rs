@@ -4,7 +4,7 @@ use raftkv_base::Random;
 
 use super::*;
 use crate::inspect;
-use crate::wal::sector::SectorMark;
+use crate::wal::sector::SectorPhase;
 use crate::wal::segment::segment_name;
 use crate::{MemoryDisk, Offered, Scope};
 
@@ -19,9 +19,9 @@ struct Overwrite {
 
 const OFFSET: usize = 2 * BLOCK;
 
-fn overwrite(mark: SectorMark, sectors: usize) -> Overwrite {
+fn overwrite(phase: SectorPhase, sectors: usize) -> Overwrite {
     // The log cycles through four files.
-    let rounds = if mark == SectorMark::Second { 4 } else { 8 };
+    let rounds = if phase == SectorPhase::Second { 4 } else { 8 };
     let after = MemoryDisk::new();
     let mut log = TestLog::after_rounds(after.attach(), rounds);
     let active = Segment::open(&*log.disk, rounds as u64 + 1).unwrap();
@@ -45,20 +45,20 @@ fn check_start(disk: &MemoryDisk, last: LogIndex, what: &str) {
 
 #[test]
 fn every_byte_prefix_of_a_batch_and_its_padding_is_cut_or_is_the_whole_batch() {
-    for (mark, sectors) in [(SectorMark::Second, 2), (SectorMark::First, 1)] {
-        let Overwrite { before, file, block, index, .. } = overwrite(mark, sectors);
+    for (phase, sectors) in [(SectorPhase::Second, 2), (SectorPhase::First, 1)] {
+        let Overwrite { before, file, block, index, .. } = overwrite(phase, sectors);
         for length in 0..=(sectors + 1) * SECTOR {
             let disk = before.fork();
             disk.alter(&file, OFFSET, &block[..length]);
             let last = if length >= sectors * SECTOR { index } else { index.prev() };
-            check_start(&disk, last, &format!("{length} bytes with {mark:?}"));
+            check_start(&disk, last, &format!("{length} bytes with {phase:?}"));
         }
     }
 }
 
 #[test]
 fn every_subset_of_the_sectors_is_cut_or_is_the_whole_batch_even_after_a_kill() {
-    let Overwrite { before, file, block, index, .. } = overwrite(SectorMark::Second, 4);
+    let Overwrite { before, file, block, index, .. } = overwrite(SectorPhase::Second, 4);
     for written in [3 * SECTOR + 300, 4 * SECTOR - 1, 5 * SECTOR + 300, BLOCK] {
         for subset in 0..1_u32 << written.div_ceil(SECTOR) {
             let disk = before.fork();
@@ -78,21 +78,21 @@ fn every_subset_of_the_sectors_is_cut_or_is_the_whole_batch_even_after_a_kill() 
 /// The last sector of the log is the only one in which damage could pass for a kill.
 #[test]
 fn every_flipped_bit_in_the_last_sector_is_reported() {
-    for (mark, sectors, first_byte) in [(SectorMark::Second, 1, 0), (SectorMark::First, 2, SECTOR + 490)] {
-        let Overwrite { after, file, index, .. } = overwrite(mark, sectors);
+    for (phase, sectors, first_byte) in [(SectorPhase::Second, 1, 0), (SectorPhase::First, 2, SECTOR + 490)] {
+        let Overwrite { after, file, index, .. } = overwrite(phase, sectors);
         for bit in first_byte * 8..sectors * SECTOR * 8 {
             let disk = after.fork();
             disk.flip_bit(&file, OFFSET + bit / 8, (bit % 8) as u8);
             let damage = TestLog::open(disk.attach()).opened.recovered.damage;
             let is_missing = damage.missing.iter().any(|missing| missing.index == index);
-            assert!(damage.suspect && (damage.end_uncertain || is_missing), "bit {bit} with {mark:?}");
+            assert!(damage.suspect && (damage.end_uncertain || is_missing), "bit {bit} with {phase:?}");
         }
     }
 }
 
 #[test]
 fn a_flipped_bit_in_the_header_or_the_free_space_loses_no_entry() {
-    let Overwrite { after, file, index, .. } = overwrite(SectorMark::Second, 2);
+    let Overwrite { after, file, index, .. } = overwrite(SectorPhase::Second, 2);
     let free_trailer = 3 * BLOCK + 490..3 * BLOCK + SECTOR;
     for byte in (0..33).chain(SECTOR..SECTOR + 22).chain(7 * SECTOR..7 * SECTOR + 22).chain(free_trailer) {
         for bit in 0..8 {
@@ -111,13 +111,13 @@ fn a_flipped_bit_in_the_header_or_the_free_space_loses_no_entry() {
 
 #[test]
 fn without_its_whole_header_a_segment_keeps_its_batches_and_is_reused_again() {
-    let Overwrite { after, file, index, .. } = overwrite(SectorMark::Second, 2);
+    let Overwrite { after, file, index, .. } = overwrite(SectorPhase::Second, 2);
     (0..8).for_each(|sector| after.break_sector(&file, sector));
     let intact = after.contents(&file);
     let mut log = TestLog::open(after.attach());
     assert!(log.last() == index && log.is_suspect() && !log.opened.recovered.damage.end_uncertain);
     assert!(after.contents(&file) == intact, "the header names the previous use again");
-    log.opened.repairer.clear_mark().unwrap();
+    log.opened.repairer.remove_suspect_file().unwrap();
     for round in 0..6 {
         log.round(1).unwrap();
         check_start(&after.fork(), log.last(), &format!("round {round}"));
@@ -125,24 +125,24 @@ fn without_its_whole_header_a_segment_keeps_its_batches_and_is_reused_again() {
 }
 
 #[test]
-fn a_misplaced_sector_with_the_earlier_mark_is_damage() {
-    let Overwrite { after, file, .. } = overwrite(SectorMark::Second, 1);
+fn a_misplaced_sector_with_the_earlier_phase_is_damage() {
+    let Overwrite { after, file, .. } = overwrite(SectorPhase::Second, 1);
     let foreign = after.contents(&segment_name(4)).unwrap()[BLOCK..][..SECTOR].to_vec();
-    assert_eq!(foreign[SECTOR - 1], SectorMark::First as u8);
+    assert_eq!(foreign[SECTOR - 1], SectorPhase::First as u8);
     after.alter(&file, OFFSET, &foreign);
     assert!(TestLog::open(after.attach()).opened.recovered.damage.end_uncertain);
 }
 
 #[test]
 fn a_durable_sector_that_falls_back_to_its_previous_use_is_missing_and_is_repaired() {
-    let Overwrite { before, after, file, block, index } = overwrite(SectorMark::Second, 3);
+    let Overwrite { before, after, file, block, index } = overwrite(SectorPhase::Second, 3);
     TestLog::open(after.attach()).append(1).unwrap();
     for sector in 0..3 {
         let (disk, at) = (after.fork(), OFFSET + sector * SECTOR);
         disk.alter(&file, at, &before.contents(&file).unwrap()[at..][..SECTOR]);
         let mut repairer = TestLog::open(disk.attach()).opened.repairer;
         assert_eq!(repairer.offer(&entry(index, 3)).unwrap(), Offered::Repaired(vec![index]));
-        repairer.clear_mark().unwrap();
+        repairer.remove_suspect_file().unwrap();
         assert!(disk.contents(&file).unwrap()[OFFSET..][..BLOCK] == block);
         check_start(&disk, index.next(), "after the repair");
     }
@@ -150,7 +150,7 @@ fn a_durable_sector_that_falls_back_to_its_previous_use_is_missing_and_is_repair
 
 #[test]
 fn a_start_that_is_killed_inside_any_write_leaves_no_damage() {
-    let Overwrite { after, index, .. } = overwrite(SectorMark::Second, 2);
+    let Overwrite { after, index, .. } = overwrite(SectorPhase::Second, 2);
     for nth in 1.. {
         let disk = after.fork();
         disk.shorten_nth_write(nth, BLOCK - 300);

@@ -100,7 +100,7 @@ impl StoppedLog {
         let found = &log.opened.recovered.damage;
         assert!(!found.end_uncertain && found.missing.is_empty(), "{what}: {:?}", log.opened.report);
         assert_eq!(log.last(), self.last, "{what}");
-        log.opened.repairer.clear_mark().unwrap();
+        log.opened.repairer.remove_suspect_file().unwrap();
         disk.crash();
         let log = TestLog::open(disk.attach());
         assert!(!log.is_suspect() && log.opened.report.cut.is_none(), "{what}: {:?}", log.opened.report);

@@ -10,7 +10,7 @@
 //! checksum: 5d1e9a07         (crc32 of all before)
 //! ```
 //!
-//! The name alone counts, so an empty or damaged file still protects the data. The mark needs no data format, because older versions
+//! The name alone counts, so an empty or damaged file still protects the data. The conflict file needs no data format, because older versions
 //! ignore it. Such a version may follow the other history, or recover the directory, and leave the file behind. The instance and the
 //! last term show that.
 
@@ -30,13 +30,13 @@ pub(super) const CONFLICT_FILE: &str = "conflict";
 /// A longer file is damaged.
 const CONFLICT_BYTES_MAX: u64 = 1024;
 
-pub fn has_conflict_mark(disk: &dyn Disk) -> io::Result<bool> {
+pub fn has_conflict_file(disk: &dyn Disk) -> io::Result<bool> {
     Ok(disk.list("")?.iter().any(|name| name == CONFLICT_FILE))
 }
 
-/// Reads the mark at a start. Removes it if `log` is no longer the one that it has protected.
+/// Reads the conflict file at a start. Removes it if `log` is no longer the one that it has protected.
 pub(crate) fn recover(disk: &dyn Disk, instance: InstanceId, log: &LogTail) -> io::Result<Option<HistoryConflict>> {
-    if !has_conflict_mark(disk)? {
+    if !has_conflict_file(disk)? {
         return Ok(None);
     }
     // The name may exist only in the cache.
@@ -67,7 +67,7 @@ fn encode(instance: &str, HistoryConflict { index, committed, last_term }: Histo
     ))
 }
 
-/// `None` if the mark does not encode to exactly the same bytes.
+/// `None` if the conflict file does not encode to exactly the same bytes.
 fn decode(bytes: &[u8]) -> Option<(&str, HistoryConflict)> {
     let text = str::from_utf8(bytes).ok()?;
     let number = |name| field(text, name)?.parse().ok();
@@ -117,7 +117,7 @@ mod tests {
             let disk = memory.attach();
             write(&*disk, OWN, CONFLICT).unwrap();
             assert_eq!(recover(&*disk, instance, &log_until_term(last_term)).unwrap(), None);
-            assert!(!has_conflict_mark(&*disk).unwrap());
+            assert!(!has_conflict_file(&*disk).unwrap());
         }
     }
 }

@@ -2,7 +2,7 @@
 //! a mixture of old and new files.
 //!
 //! `member` and its fence in `wal` each hold an empty file `start-NUMBER`. Each start renames both, the one in the fence first.
-//! So each folder has one mark, and the fence's number is never the lower one.
+//! So each folder has one start file, and the fence's number is never the lower one.
 
 use std::fs::{self, File};
 use std::io;
@@ -33,7 +33,7 @@ pub(super) fn check(member: &Path) -> Result<(), OpenError> {
     )))
 }
 
-/// A node must be able to start on a full disk, so the marks may then stay as they are.
+/// A node must be able to start on a full disk, so the start files may then stay as they are.
 pub(super) fn advance(member: &Path) -> io::Result<()> {
     let folders = folders(member);
     let next = folders.iter().flat_map(|folder| numbers(folder)).max().unwrap_or(0).saturating_add(1);
