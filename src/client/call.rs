@@ -225,11 +225,11 @@ fn has_effect(request: &Request) -> bool {
     request.is_write() && *request != Request::OpenSession
 }
 
-/// Whether the node has refused the whole request with `login_required`. A *run* is a request with several writes, and
+/// Whether the node has refused the whole request with `login_required`. A *write group* is a request with several writes, and
 /// has one result for each write.
 fn demands_login(answer: &Result<Outcome, Failure>) -> bool {
     match answer {
-        Ok(Outcome::Run(results)) => {
+        Ok(Outcome::WriteGroup(results)) => {
             results.iter().all(|result| result.as_ref().is_err_and(|error| error.code == ErrorCode::LoginRequired))
         }
         Ok(_) => false,

@@ -1,21 +1,21 @@
 //! Sends consecutive writes from a file of commands together. Each write takes effect at most once. No write overtakes
 //! an earlier write.
 //!
-//! The writes travel as one *run*: a request that holds several writes (`raftkv_api::run`). Each write has its own
-//! number in the client's session. The leader accepts either all writes of the run or no write. So after a refusal or a
-//! lost answer, the client can repeat the run like a single write.
+//! The writes travel as one *write group*: a request that holds several writes (`raftkv_api::write_group`). Each write has its own
+//! number in the client's session. The leader accepts either all writes of the group or no write. So after a refusal or a
+//! lost answer, the client can repeat the group like a single write.
 
-use raftkv_api::{ErrorCode, Outcome, RUN_WRITES_MAX, Request, RunAdmission, WriteRun};
+use raftkv_api::{ErrorCode, GROUP_WRITES_MAX, GroupAdmission, Outcome, Request, WriteGroup};
 use raftkv_base::limits::SESSION_RESULTS_MAX;
 
 use super::session::{SessionState, is_from_older_version, takes_number};
 use super::{Client, Error};
 
-// The cluster answers a repeated run from the session's stored results. So a session must be able to store the results
-// of a whole run.
-const _: () = assert!(RUN_WRITES_MAX <= SESSION_RESULTS_MAX);
+// The cluster answers a repeated write group from the session's stored results. So a session must be able to store the results
+// of a whole write group.
+const _: () = assert!(GROUP_WRITES_MAX <= SESSION_RESULTS_MAX);
 
-/// Groups writes into runs, and adapts the length of the runs to the cluster.
+/// Joins writes into write groups, and adapts the length of the groups to the cluster.
 #[derive(Debug)]
 #[doc(hidden)]
 pub struct ScriptWriter {
@@ -24,16 +24,16 @@ pub struct ScriptWriter {
 
 #[derive(Debug)]
 enum Grouping {
-    /// The next run has at most `writes_max` writes. If the cluster lacks the space for a run, the limit shrinks,
-    /// because a shorter run may still fit. The limit doubles again after each success.
-    Runs { writes_max: usize },
-    /// An older node has refused a run, so each write goes alone.
+    /// The next write group has at most `writes_max` writes. If the cluster lacks the space for a group, the limit shrinks,
+    /// because a shorter group may still fit. The limit doubles again after each success.
+    Groups { writes_max: usize },
+    /// An older node has refused a write group, so each write goes alone.
     SingleWrites,
 }
 
 impl Default for ScriptWriter {
     fn default() -> ScriptWriter {
-        ScriptWriter { grouping: Grouping::Runs { writes_max: RUN_WRITES_MAX } }
+        ScriptWriter { grouping: Grouping::Groups { writes_max: GROUP_WRITES_MAX } }
     }
 }
 
@@ -42,25 +42,27 @@ impl ScriptWriter {
     /// that it has handled. The remaining writes have had no effect, and the caller passes them to the next call.
     pub fn send(&mut self, client: &mut Client, writes: &[Request]) -> Vec<Result<Outcome, Error>> {
         let Some(first) = writes.first() else { return Vec::new() };
-        let answers = self.send_run(client, writes).unwrap_or_else(|| vec![client.call(first)]);
-        if let Grouping::Runs { writes_max } = &mut self.grouping
+        let answers = self.send_group(client, writes).unwrap_or_else(|| vec![client.call(first)]);
+        if let Grouping::Groups { writes_max } = &mut self.grouping
             && answers.iter().any(Result::is_ok)
         {
-            *writes_max = (*writes_max * 2).min(RUN_WRITES_MAX);
+            *writes_max = (*writes_max * 2).min(GROUP_WRITES_MAX);
         }
         answers
     }
 
-    /// Sends the writes at the front of `writes` as one run. Returns `None` if no run is possible. No write has then
+    /// Sends the writes at the front of `writes` as one write group. Returns `None` if no group is possible. No write has then
     /// taken effect, and the caller must send the first write alone. That single write also opens a session for the
-    /// next run.
-    fn send_run(&mut self, client: &mut Client, writes: &[Request]) -> Option<Vec<Result<Outcome, Error>>> {
-        while let Grouping::Runs { writes_max } = self.grouping {
-            let run = client.numbered_run(&writes[..writes.len().min(writes_max)])?;
-            let count = run.len();
-            match client.call_run(run) {
+    /// next group.
+    fn send_group(&mut self, client: &mut Client, writes: &[Request]) -> Option<Vec<Result<Outcome, Error>>> {
+        while let Grouping::Groups { writes_max } = self.grouping {
+            let group = client.numbered_group(&writes[..writes.len().min(writes_max)])?;
+            let count = group.len();
+            match client.call_group(group) {
                 Ok(answers) => return Some(answers),
-                Err(error) if error.is(ErrorCode::NoSpace) => self.grouping = Grouping::Runs { writes_max: count / 2 },
+                Err(error) if error.is(ErrorCode::NoSpace) => {
+                    self.grouping = Grouping::Groups { writes_max: count / 2 }
+                }
                 Err(error) if error.is(ErrorCode::SessionExpired) => client.session = SessionState::Closed,
                 Err(error) if is_from_older_version(&error) => self.grouping = Grouping::SingleWrites,
                 // Only the first write fails with this error. Each later write gets its own timeout in a later call.
@@ -72,34 +74,34 @@ impl ScriptWriter {
 }
 
 impl Client {
-    /// Builds a run from the writes at the front of `writes`. Each write gets a number in the client's session. The run
+    /// Builds a write group from the writes at the front of `writes`. Each write gets a number in the client's session. The group
     /// ends before an invalid write, a keep-alive, a range delete, or a write that already has a number. Returns `None`
-    /// if no session is open, or if the run would have fewer than two writes.
-    fn numbered_run(&mut self, writes: &[Request]) -> Option<WriteRun> {
-        let mut run = WriteRun::new(RunAdmission::AllOrNone);
+    /// if no session is open, or if the group would have fewer than two writes.
+    fn numbered_group(&mut self, writes: &[Request]) -> Option<WriteGroup> {
+        let mut group = WriteGroup::new(GroupAdmission::AllOrNone);
         for (write, id) in writes.iter().zip(self.session.next_ids()?) {
             let fits = takes_number(write) && write.check().is_ok() && !write.describe().is_lone_range_delete();
             // The cluster may delete the keys of a revoked lease at any time before it answers the revocation. A later
-            // write must not overtake these deletions, so that write waits for the next run.
-            let must_wait = run.revokes_lease() && !write.revokes_lease();
-            if !fits || must_wait || run.push(write.clone().numbered(Some(id))).is_err() {
+            // write must not overtake these deletions, so that write waits for the next write group.
+            let must_wait = group.revokes_lease() && !write.revokes_lease();
+            if !fits || must_wait || group.push(write.clone().numbered(Some(id))).is_err() {
                 break;
             }
         }
-        if run.len() < 2 {
+        if group.len() < 2 {
             return None;
         }
-        self.session.consume_ids(run.len());
-        Some(run)
+        self.session.consume_ids(group.len());
+        Some(group)
     }
 
-    /// Returns one answer for each write of `run`. If the run's outcome is unknown, each answer is `OutcomeUnknown`. If
+    /// Returns one answer for each write of `group`. If the write group's outcome is unknown, each answer is `OutcomeUnknown`. If
     /// this method itself returns an error, no write has taken effect.
-    fn call_run(&mut self, run: WriteRun) -> Result<Vec<Result<Outcome, Error>>, Error> {
-        let count = run.len();
-        let request = Request::Run(Box::new(run));
+    fn call_group(&mut self, group: WriteGroup) -> Result<Vec<Result<Outcome, Error>>, Error> {
+        let count = group.len();
+        let request = Request::WriteGroup(Box::new(group));
         let error = match self.call(&request) {
-            Ok(Outcome::Run(results)) if results.len() == count => {
+            Ok(Outcome::WriteGroup(results)) if results.len() == count => {
                 return Ok(results.into_iter().map(|result| result.map_err(Error::Refused)).collect());
             }
             Ok(other) => self.on_mismatched_answer(&request, &other),

@@ -125,9 +125,9 @@ impl Client {
             Ok(outcome) => outcome,
             Err(failure) => return Err(self.on_failed_write(write, pending, failure)),
         };
-        // A run is a request with several writes, and a node may refuse each of them. An expired session fails the whole run, so that
-        // the caller opens another one.
-        let expiry = errors_in_run(&outcome).find(|error| error.is(ErrorCode::SessionExpired));
+        // A write group is a request with several writes, and a node may refuse each of them. An expired session fails the whole
+        // group, so that the caller opens another one.
+        let expiry = errors_in_group(&outcome).find(|error| error.is(ErrorCode::SessionExpired));
         match (expiry, &pending.unknown_outcome) {
             (Some(error), _) => Err(Failure::Final(error)),
             (None, Some(_)) => Ok(with_unknown_refusals(outcome)),
@@ -149,9 +149,9 @@ impl Client {
                 pending.unknown_outcome.get_or_insert_with(|| error.clone());
                 Failure::Retry(error)
             }
-            // The cluster lacks the space for the whole run. `ScriptWriter` tries a shorter run at once.
+            // The cluster lacks the space for the whole write group. `ScriptWriter` tries a shorter group at once.
             Failure::Retry(error)
-                if matches!(write, Request::Run(_)) && error.is(ErrorCode::NoSpace) && !may_be_applied =>
+                if matches!(write, Request::WriteGroup(_)) && error.is(ErrorCode::NoSpace) && !may_be_applied =>
             {
                 Failure::Final(error)
             }
@@ -218,9 +218,9 @@ fn is_result_of_write(error: &Error) -> bool {
         .any(|code| error.is(code))
 }
 
-/// The refusal of a write in a repeated run says nothing about the earlier attempt, so the outcome of that write stays unknown.
+/// The refusal of a write in a repeated write group says nothing about the earlier attempt, so the outcome of that write stays unknown.
 fn with_unknown_refusals(mut outcome: Outcome) -> Outcome {
-    let Outcome::Run(results) = &mut outcome else { return outcome };
+    let Outcome::WriteGroup(results) = &mut outcome else { return outcome };
     for refusal in results.iter_mut().filter_map(|result| result.as_mut().err()) {
         if !is_result_of_write(&Error::Refused(refusal.clone())) {
             let why = format!("the first answer was lost, so the write may have been applied; its retry got {refusal}");
@@ -230,8 +230,8 @@ fn with_unknown_refusals(mut outcome: Outcome) -> Outcome {
     outcome
 }
 
-fn errors_in_run(outcome: &Outcome) -> impl Iterator<Item = Error> {
-    let results = if let Outcome::Run(results) = outcome { &results[..] } else { &[] };
+fn errors_in_group(outcome: &Outcome) -> impl Iterator<Item = Error> {
+    let results = if let Outcome::WriteGroup(results) = outcome { &results[..] } else { &[] };
     results.iter().filter_map(|result| result.as_ref().err().cloned()).map(Error::Refused)
 }
 

@@ -22,7 +22,7 @@ const LIMITS: &[(&str, u64, u64)] = &[
     ("GATHERED_BYTES_MAX", 64, 2048),
     // the work of one turn
     ("TURN_REQUESTS_MAX", 1, 8),
-    ("RUN_WRITES_MAX", 2, 4),
+    ("GROUP_WRITES_MAX", 2, 4),
     ("BATCH_ITEMS_MAX", 1, 4),
     ("BATCH_KEYS_MAX", 1, 4),
     ("BATCH_BYTES_MAX", 256, 4096),

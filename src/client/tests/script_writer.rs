@@ -4,20 +4,20 @@ use std::collections::BTreeSet;
 
 use super::*;
 
-/// A node's reaction to the first run.
+/// A node's reaction to the first write group.
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     Refuse(ErrorCode),
     LoseAnswer,
     RunAndClose,
-    /// The session expires before the run.
+    /// The session expires before the write group.
     ForgetSession,
-    /// The run's answer is lost, and the node refuses each write of the next run.
+    /// The write group's answer is lost, and the node refuses each write of the next group.
     RunAndRefuseEach(ErrorCode),
-    /// The run's answer is lost, and the node refuses the first write of the next run.
+    /// The write group's answer is lost, and the node refuses the first write of the next group.
     RunAndRefuseFirst(ErrorCode),
     RefuseAll(ErrorCode),
-    /// The node has no space for a run with this write.
+    /// The node has no space for a write group with this write.
     NoSpaceWith(u8),
 }
 
@@ -35,26 +35,28 @@ fn run(mut fault: Option<Fault>) -> (Vec<&'static str>, Vec<u8>, usize) {
             }
             Ok(Outcome::Put { revision: Revision(1) })
         };
-        let Request::Run(run) = request else {
+        let Request::WriteGroup(group) = request else {
             apply(raftkv_api::Command::from_write(request.clone())).unwrap();
             return put_done();
         };
-        assert!(run.is_numbered() && run.admission == raftkv_api::RunAdmission::AllOrNone);
-        let answer = |results| Act::Answer(Ok(Outcome::Run(results)));
+        assert!(group.is_numbered() && group.admission == raftkv_api::GroupAdmission::AllOrNone);
+        let answer = |results| Act::Answer(Ok(Outcome::WriteGroup(results)));
         let fault = if let Some(Fault::RefuseAll(_) | Fault::NoSpaceWith(_)) = fault { fault } else { fault.take() };
         let expiry = matches!(fault, Some(Fault::ForgetSession)).then_some(ErrorCode::SessionExpired);
         if let Some(code) = next_refusal.take().or(expiry) {
-            return answer(vec![Err(raftkv_api::Error::new(code, "refused")); run.len()]);
+            return answer(vec![Err(raftkv_api::Error::new(code, "refused")); group.len()]);
         }
         match fault {
             Some(Fault::Refuse(code) | Fault::RefuseAll(code)) => return refused(code),
-            Some(Fault::NoSpaceWith(key)) if run.commands().iter().any(|write| write.operations[0].key() == [key]) => {
+            Some(Fault::NoSpaceWith(key))
+                if group.commands().iter().any(|write| write.operations[0].key() == [key]) =>
+            {
                 return refused(ErrorCode::NoSpace);
             }
             Some(Fault::RunAndRefuseEach(code)) => next_refusal = Some(code),
             _ => {}
         }
-        let mut results = Vec::from_iter(run.commands().into_iter().map(apply));
+        let mut results = Vec::from_iter(group.commands().into_iter().map(apply));
         if let Some(code) = first_refusal.take() {
             results[0] = Err(raftkv_api::Error::new(code, "refused"));
         }
@@ -97,7 +99,7 @@ fn all_writes_run_once_and_in_order_after_a_refusal_or_a_lost_answer() {
 }
 
 #[test]
-fn a_run_whose_writes_are_refused_after_a_lost_answer_has_an_unknown_outcome() {
+fn a_group_whose_writes_are_refused_after_a_lost_answer_has_an_unknown_outcome() {
     for code in [ErrorCode::SessionExpired, ErrorCode::LoginRequired, ErrorCode::PermissionDenied] {
         let (codes, ran, _) = run(Some(Fault::RunAndRefuseEach(code)));
         assert_eq!((codes[0], &codes[1..]), ("ok", &["outcome_unknown"; 14][..]));
@@ -106,14 +108,14 @@ fn a_run_whose_writes_are_refused_after_a_lost_answer_has_an_unknown_outcome() {
 }
 
 #[test]
-fn one_refusal_after_a_lost_answer_leaves_the_other_writes_of_the_run_known() {
+fn one_refusal_after_a_lost_answer_leaves_the_other_writes_of_the_group_known() {
     let (codes, ..) = run(Some(Fault::RunAndRefuseFirst(ErrorCode::PermissionDenied)));
     assert_eq!((&codes[..2], &codes[2..]), (&["ok", "outcome_unknown"][..], &["ok"; 13][..]));
 }
 
-/// A repeated run would hold up each line before the one without space for the whole timeout.
+/// A repeated write group would hold up each line before the one without space for the whole timeout.
 #[test]
-fn a_run_without_space_is_halved_and_not_repeated() {
+fn a_group_without_space_is_halved_and_not_repeated() {
     let (codes, ran, requests) = run(Some(Fault::NoSpaceWith(14)));
     assert_eq!((codes, ran), (vec!["ok"; 15], (0..15).collect()));
     assert!(requests < 15, "{requests}");

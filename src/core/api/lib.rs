@@ -93,7 +93,7 @@ pub use self::{
     history::{page_encodings, past, watch},
     keys::{expiry, lease_list, range, record, survey},
     monitoring::{close_reason, health, incident, sentences},
-    requests::{redis, routine, run, simple, transaction, views},
+    requests::{redis, routine, simple, transaction, views, write_group},
 };
 
 // Programs need none of these.
@@ -110,8 +110,8 @@ pub use self::{
     requests::routine::{
         Attribute, Expiry, Instruction, InstructionFault, InstructionResult, Routine, RoutineCondition, RoutineResult,
     },
-    requests::run::{RUN_WRITES_MAX, RunAdmission, WriteRun},
     requests::simple::{SIMPLE_BYTES_MAX, SimpleAction, SimpleExpected, SimpleRead, SimpleRequest, SimpleWrite},
+    requests::write_group::{GROUP_WRITES_MAX, GroupAdmission, WriteGroup},
 };
 #[doc(inline)]
 pub use crate::access::Credentials;

@@ -24,7 +24,7 @@ pub const fn data_format_of(level: u32) -> u32 {
         REDIS_LEVEL => 10,
         ACCESS_LEVEL => 9,
         ETCD_LEVEL => 8,
-        RUNS_LEVEL => 7,
+        WRITE_GROUPS_LEVEL => 7,
         RETIRED_IDS_LEVEL => 6,
         EXPIRY_LEVEL => 5,
         TRANSACTIONS_LEVEL => 4,
@@ -101,8 +101,11 @@ pub const EXPIRY_LEVEL: u32 = 7;
 pub const RETIRED_IDS_LEVEL: u32 = 8;
 /// The first level with routines, which the clients of Redis and etcd need.
 pub const ROUTINES_LEVEL: u32 = 8;
-/// The first level at which nodes forward runs of writes.
-pub const RUNS_LEVEL: u32 = 9;
+/// The first level at which nodes forward write groups.
+pub const WRITE_GROUPS_LEVEL: u32 = 9;
+/// The released name of [`WRITE_GROUPS_LEVEL`].
+#[doc(hidden)]
+pub const RUNS_LEVEL: u32 = WRITE_GROUPS_LEVEL;
 /// The first level with routines in sessions.
 pub const NUMBERED_ROUTINES_LEVEL: u32 = 9;
 /// The first level with all that etcd's clients need: values of 1.5 MiB, deletes of any range, and the leases of past versions.

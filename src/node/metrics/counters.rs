@@ -72,7 +72,7 @@ impl PageCounters {
 fn count_by_kind(reads: &AtomicU64, writes: &AtomicU64, request: &Request) {
     let description = request.describe();
     if description.is_write() {
-        add(writes, if let Request::Run(run) = request { run.len() as u64 } else { 1 });
+        add(writes, if let Request::WriteGroup(group) = request { group.len() as u64 } else { 1 });
     } else if description.handling == Handling::Read || description.demands().is_some() {
         add(reads, 1);
     }
@@ -105,7 +105,7 @@ impl NetCounters {
     pub fn count_reply(&self, reply: &Reply, requests: u32) {
         let count = |error: &Error, times| add(&self.errors[error.code as usize - 1], times);
         match &reply.result {
-            Ok(Outcome::Run(results)) => {
+            Ok(Outcome::WriteGroup(results)) => {
                 results.iter().filter_map(|result| result.as_ref().err()).for_each(|error| count(error, 1));
             }
             Ok(Outcome::ChangeRefused(refused)) => count(&refused.error, requests.into()),

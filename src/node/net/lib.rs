@@ -12,7 +12,7 @@
 //! or the state of consensus.
 //!
 //! Requests travel in batches. Consecutive short reads share one lock and one check of the lease. Consecutive small
-//! writes reach consensus as a single request, called a *run*. Each write of a run still counts against the limits on
+//! writes reach consensus as a single request, called a *write group*. Each write of a group still counts against the limits on
 //! requests.
 //!
 //! A request passes the first five folders in this order:
@@ -23,7 +23,7 @@
 //! | `connections` | the table of connections, with their sockets, deadlines and memory |
 //! | `clients` | reads from clients and writes to them, on both ports |
 //! | `pipeline` | decodes the requests of one client of the own port, orders them, and encodes the answers. Pure |
-//! | `dispatcher` | for all protocols: fair admission, local reads, runs, and the way to consensus and back. Pure |
+//! | `dispatcher` | for all protocols: fair admission, local reads, write groups, and the way to consensus and back. Pure |
 //! | `memory` | the limits on the memory of all connections of a port |
 //! | `peers` | the links to peers, and the messages from them |
 //! | `network` | the traits for sockets and their poll, and their implementation for the operating system |

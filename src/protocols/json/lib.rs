@@ -88,7 +88,7 @@ pub fn outcome_json(outcome: &Outcome) -> Value {
         | OutcomeView::Script(_)
         | OutcomeView::Hashed(_)
         | OutcomeView::Routine(_)
-        | OutcomeView::Run(_)
+        | OutcomeView::WriteGroup(_)
         | OutcomeView::Members(_) => {
             json!({ "ok": true })
         }

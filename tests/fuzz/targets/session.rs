@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 use raftkv::api::{Leader, Outcome, Reply, Request, Written};
-use raftkv::base::limits::RUNS_LEVEL;
+use raftkv::base::limits::WRITE_GROUPS_LEVEL;
 use raftkv::base::{CloseReason, NodeId, Operation, Random, Revision};
 use raftkv::net::{Admission, NetLimits, OtherSide, PendingRequest, RequestPipeline};
 use raftkv::wire::Hello;
@@ -41,7 +41,7 @@ pub fn session(bytes: &[u8]) -> bool {
     // The second run joins writes, which must change no answer either.
     let whole = converse(said, 0, &mut |choice, left| if let Choice::Bytes = choice { left } else { 0 });
     let longest = 1 + random.below(40);
-    let pieces = converse(said, RUNS_LEVEL, &mut |choice, left| match choice {
+    let pieces = converse(said, WRITE_GROUPS_LEVEL, &mut |choice, left| match choice {
         Choice::Bytes => (1 + random.below(longest) as usize).min(left),
         Choice::Answer => random.below(left as u64) as usize,
     });
@@ -140,9 +140,9 @@ fn answer(request: &Request) -> Reply {
             Outcome::Keys { revision, keys: keys.into_iter().take(most).collect(), more: after.is_none() }
         }
         Request::Writes(operations) => Outcome::Writes { revision, written: vec![Written::Put; operations.len()] },
-        Request::Run(run) => {
-            Outcome::Run(run.commands().into_iter().map(|write| answer(&write.into_request()).result).collect())
-        }
+        Request::WriteGroup(group) => Outcome::WriteGroup(
+            group.commands().into_iter().map(|write| answer(&write.into_request()).result).collect(),
+        ),
         _ => Outcome::Put { revision },
     };
     Reply { result: Ok(outcome), leader: Some(Leader { id: ANSWERING, address: "here:1".into() }) }

@@ -91,19 +91,19 @@ impl Call {
 
     pub fn check(&self, world: &mut World, answer: &Answer) -> Verdict {
         match (&self.request, answer) {
-            (Request::Run(run), _) => self.check_run(world, run.commands(), answer),
+            (Request::WriteGroup(group), _) => self.check_group(world, group.commands(), answer),
             (_, Err(code)) if rights::is_denial(*code) && self.sender != UNLIMITED => self.check_denial(world),
             (request, _) if request.is_write() => self.check_write(world, answer),
             _ => self.check_read(world, answer),
         }
     }
 
-    /// Each write of a run has an answer of its own.
-    fn check_run(&self, world: &mut World, commands: Vec<Command>, answer: &Answer) -> Verdict {
+    /// Each write of a write group has an answer of its own.
+    fn check_group(&self, world: &mut World, commands: Vec<Command>, answer: &Answer) -> Verdict {
         for (position, command) in commands.into_iter().enumerate() {
             let part = Call { request: command.into_request(), ..self.clone() };
             let answer = match answer {
-                Ok(Outcome::Run(results)) => results[position].clone().map_err(|error| error.code),
+                Ok(Outcome::WriteGroup(results)) => results[position].clone().map_err(|error| error.code),
                 for_all => for_all.clone(),
             };
             match answer {

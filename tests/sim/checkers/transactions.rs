@@ -130,7 +130,7 @@ impl Transactions {
 
 fn writes_in(request: &Request) -> Vec<Request> {
     match request {
-        Request::Run(run) => run.commands().into_iter().map(|command| command.into_request()).collect(),
+        Request::WriteGroup(group) => group.commands().into_iter().map(|command| command.into_request()).collect(),
         write if write.is_write() => vec![write.clone()],
         _ => Vec::new(),
     }

@@ -40,8 +40,8 @@ fn kept_lease(event: &ConsensusEvent) -> Option<LeaseId> {
 fn requested_compactions(request: &Request) -> Vec<Revision> {
     match request {
         Request::Routine(routine) => Vec::from_iter(compaction_of(routine.root())),
-        Request::Run(run) => {
-            run.commands().iter().filter_map(|command| compaction_of(command.routine()?.root())).collect()
+        Request::WriteGroup(group) => {
+            group.commands().iter().filter_map(|command| compaction_of(command.routine()?.root())).collect()
         }
         _ => Vec::new(),
     }

@@ -87,7 +87,7 @@ fn reply_to(request: &Request, shared: &SharedState) -> Reply {
     let put = || Ok(Outcome::Put { revision: Revision(1) });
     let result = match request {
         Request::Write(_) => put(),
-        Request::Run(run) => Ok(Outcome::Run(vec![put(); run.len()])),
+        Request::WriteGroup(group) => Ok(Outcome::WriteGroup(vec![put(); group.len()])),
         _ => {
             return answer(&Permit::new(shared.served.write().store.view(), Caller::ANONYMOUS, request).unwrap(), None);
         }

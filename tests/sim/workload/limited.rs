@@ -3,7 +3,7 @@
 use raftkv_api::access::{AccessChange, AccessMode, AccessQuery, Permission, Rule};
 use raftkv_api::past::PastQuery;
 use raftkv_api::redis::ScriptCall;
-use raftkv_api::{MemberChange, RunAdmission, SlowCommand, WriteId, WriteRun};
+use raftkv_api::{GroupAdmission, MemberChange, SlowCommand, WriteGroup, WriteId};
 
 use super::draw_ttl;
 use crate::keys::HOME;
@@ -15,7 +15,7 @@ impl Workload<'_> {
         match (self.random.below(40), self.lease()) {
             (0..3, _) => Request::Write(self.operation()),
             (3, _) => Request::Writes(self.several(2, 3, Self::operation)),
-            (4, _) => self.run(),
+            (4, _) => self.group(),
             (5..9, _) => self.transaction().into(),
             (9..12, _) => Transaction::new().then(self.expiring_put()).into(),
             (12..19, _) => self.routine(),
@@ -31,15 +31,15 @@ impl Workload<'_> {
         }
     }
 
-    /// A node makes such a run of the writes that a client has pipelined.
-    fn run(&mut self) -> Request {
-        let mut run = WriteRun::new(RunAdmission::EachWrite);
+    /// A node makes such a write group of the writes that a client has pipelined.
+    fn group(&mut self) -> Request {
+        let mut group = WriteGroup::new(GroupAdmission::EachWrite);
         for operation in self.several(3, 3, Self::operation) {
-            if let Err(too_large) = run.push(Request::Write(operation)) {
+            if let Err(too_large) = group.push(Request::Write(operation)) {
                 return too_large;
             }
         }
-        Request::Run(Box::new(run))
+        Request::WriteGroup(Box::new(group))
     }
 
     /// A quarter of these writes may take the session of another user.

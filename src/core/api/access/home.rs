@@ -11,7 +11,7 @@ use crate::history::past::{PastAnswer, PastQuery};
 use crate::requests::redis::Resume;
 use crate::{
     Action, ActionResult, Error, ErrorCode, Instruction, InstructionResult, KeyRange, Operation, Outcome, Request,
-    RoutineCondition, ScanPage, SimpleAction, SimpleWrite, Transaction, WriteRun, check_key,
+    RoutineCondition, ScanPage, SimpleAction, SimpleWrite, Transaction, WriteGroup, check_key,
 };
 
 /// The default is no home.
@@ -109,7 +109,7 @@ impl Home {
                 self.enter_key(&mut call.key_prefix);
                 call.watched.iter_mut().for_each(|(key, _)| self.enter_key(key));
             }
-            Request::Run(run) => **run = self.enter_run(run)?,
+            Request::WriteGroup(group) => **group = self.enter_group(group)?,
             Request::Status
             | Request::Scrub
             | Request::Latency
@@ -138,9 +138,9 @@ impl Home {
         Ok(())
     }
 
-    fn enter_run(&self, run: &WriteRun) -> Result<WriteRun, Error> {
-        let mut moved = WriteRun::new(run.admission);
-        for command in run.commands() {
+    fn enter_group(&self, group: &WriteGroup) -> Result<WriteGroup, Error> {
+        let mut moved = WriteGroup::new(group.admission);
+        for command in group.commands() {
             if moved.push(self.enter(command.into_request())?).is_err() {
                 let message = "the writes don't fit one run with the home before each key; send fewer at once";
                 return Err(Error::new(ErrorCode::TransactionTooLarge, message));
@@ -227,7 +227,7 @@ impl Home {
                 page.changes.iter_mut().for_each(|change| self.leave_key(&mut change.key));
                 self.leave_key(&mut page.next_key);
             }
-            Outcome::Run(results) => results.iter_mut().flatten().for_each(|outcome| self.leave(outcome)),
+            Outcome::WriteGroup(results) => results.iter_mut().flatten().for_each(|outcome| self.leave(outcome)),
             Outcome::Put { .. }
             | Outcome::Deleted { .. }
             | Outcome::Writes { .. }

@@ -106,7 +106,7 @@ impl Needs for Request {
             Request::Routine(routine) => routine.root().try_each_need(meet),
             Request::Lease(command) => command.try_each_need(meet),
             Request::Once { write, .. } => write.try_each_need(meet),
-            Request::Run(run) => run.try_each_command(|command| command.try_each_need(meet)),
+            Request::WriteGroup(group) => group.try_each_command(|command| command.try_each_need(meet)),
             // The worker judges each command, and each node judges the effects.
             Request::Script(_) => meet(power("run scripts", Privilege::Scripts)),
             Request::OpenSession => meet(need("open a session", Right::Login)),

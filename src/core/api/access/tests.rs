@@ -97,9 +97,9 @@ fn an_answer_shows_neither_the_home_nor_a_key_outside_it() {
         let returned = InstructionResult::Branch { held: true, results: vec![lease] };
         Outcome::Routine(Box::new(crate::RoutineResult { returned, ..testing::routine_result(&mut Random::new(0)) }))
     };
-    let mut outcome = Outcome::Run(vec![Ok(listed(&["h/a", "h/h/b"])), Ok(of_lease(&["g", "h/a", "i"]))]);
+    let mut outcome = Outcome::WriteGroup(vec![Ok(listed(&["h/a", "h/h/b"])), Ok(of_lease(&["g", "h/a", "i"]))]);
     Home("h/".into()).leave(&mut outcome);
-    assert_eq!(outcome, Outcome::Run(vec![Ok(listed(&["a", "h/b"])), Ok(of_lease(&["a"]))]));
+    assert_eq!(outcome, Outcome::WriteGroup(vec![Ok(listed(&["a", "h/b"])), Ok(of_lease(&["a"]))]));
 }
 
 #[test]

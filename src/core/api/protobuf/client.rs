@@ -18,7 +18,7 @@ use super::generated::{self as proto};
 use super::{convert, fast, legacy};
 use crate::limits::{LATENCY_STAGES_MAX, REPORT_LINES_MAX, STATUS_PEERS_MAX};
 use crate::{
-    Error, ErrorCode, IfNotLeading, Leader, RUN_WRITES_MAX, Reply, Request, SLOW_REQUESTS_MAX, TIMELINE_SPANS_MAX,
+    Error, ErrorCode, GROUP_WRITES_MAX, IfNotLeading, Leader, Reply, Request, SLOW_REQUESTS_MAX, TIMELINE_SPANS_MAX,
     TRACE_TIMELINES_MAX,
 };
 
@@ -197,7 +197,7 @@ pub fn check_response_counts(frame: &[u8], parents: &[u32]) -> Result<(), BadFra
         Bound { path: &[39, 1, 60, 2], elements: "entries", max: 0 },
         Bound { path: &[33, 2], elements: "results", max: TRANSACTION_KEYS_MAX },
         Bound { path: &[33, 2, 6, 2], elements: "pairs", max: TRANSACTION_KEYS_MAX },
-        Bound { path: &[39, 1], elements: "results", max: RUN_WRITES_MAX },
+        Bound { path: &[39, 1], elements: "results", max: GROUP_WRITES_MAX },
         Bound { path: &[39, 1, 33, 2], elements: "results", max: ENVELOPE_OPERATIONS_MAX },
         Bound { path: &[39, 1, 33, 2, 6, 2], elements: "pairs", max: 0 },
         Bound { path: &[70, 3], elements: "slow requests", max: SLOW_REQUESTS_MAX },

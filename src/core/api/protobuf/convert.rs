@@ -15,7 +15,7 @@ use super::transactions::{
     found_from_proto, found_to_proto, page_from_proto, page_to_proto, result_from_proto, result_to_proto,
     scan_from_proto, scan_to_proto, transaction_from_proto, transaction_to_proto,
 };
-use super::{generated as proto, leases, members, routines, runs, slow, watches};
+use super::{generated as proto, leases, members, routines, slow, watches, write_groups};
 use crate::access::{Credentials, Identity, Secret};
 use crate::requests::redis::ScriptCall;
 use crate::{
@@ -73,7 +73,7 @@ pub fn request_to_proto(id: u64, request: &Request, if_not_leading: IfNotLeading
         Request::Changes(poll) => Op::Changes(watches::poll_to_proto(poll)),
         Request::WatchSet(call) => Op::WatchSet(watches::set_call_to_proto(call)),
         Request::Routine(routine) => Op::Routine(proto::AskRoutine { code: routines::encode(routine), by }),
-        Request::Run(run) => Op::Run(runs::run_to_proto(run)),
+        Request::WriteGroup(group) => Op::Run(write_groups::group_to_proto(group)),
         Request::Login(credentials) => Op::Login(proto::Login {
             user: credentials.user.clone(),
             secret: Bytes::copy_from_slice(credentials.secret.expose()),
@@ -216,7 +216,7 @@ pub fn request_from_proto(operation: proto::client_request::Operation) -> Option
         Op::Changes(poll) => Request::Changes(Box::new(watches::poll_from_proto(poll))),
         Op::WatchSet(call) => Request::WatchSet(Box::new(watches::set_call_from_proto(call))),
         Op::Routine(asked) => Request::Routine(routines::decode(&asked.code)?.into()),
-        Op::Run(run) => Request::Run(runs::run_from_proto(&run)?.into()),
+        Op::Run(group) => Request::WriteGroup(write_groups::group_from_proto(&group)?.into()),
         Op::Login(proto::Login { user, secret }) => Request::Login(Box::new(Credentials::password(user, secret))),
         Op::HashPassword(password) => Request::HashPassword(Secret::new(password)),
         Op::Script(code) => Request::Script(ScriptCall::decode(&code)?.into()),
@@ -314,7 +314,7 @@ fn revision_of(outcome: &Outcome) -> Revision {
         Outcome::ImageChunk(chunk) => chunk.revision,
         Outcome::Log(page) => page.revision,
         // Each result has its own revision.
-        Outcome::Run(_) => Revision(0),
+        Outcome::WriteGroup(_) => Revision(0),
         // These belong to no revision.
         Outcome::Latency(_)
         | Outcome::Load(_)
@@ -346,7 +346,7 @@ fn outcome_to_proto(outcome: &Outcome) -> proto::client_response::Outcome {
         Outcome::Changes { page, .. } => Out::Changes(watches::page_to_proto(page)),
         Outcome::WatchSet { page, .. } => Out::WatchSet(watches::set_page_to_proto(page)),
         Outcome::Routine(result) => Out::Routine(routines::encode_result(result)),
-        Outcome::Run(results) => Out::Run(runs::results_to_proto(results)),
+        Outcome::WriteGroup(results) => Out::Run(write_groups::results_to_proto(results)),
         Outcome::Session { id, .. } => Out::Session(id.0),
         Outcome::Keys { keys, more, .. } => Out::Listed(proto::ListDone { keys: keys.clone(), more: *more }),
         Outcome::Status(status) => Out::Status(Box::new(status_to_proto(status))),
@@ -445,7 +445,7 @@ fn outcome_from_proto(revision: Revision, outcome: proto::client_response::Outco
         Out::Routine(bytes) => {
             Outcome::Routine(routines::decode_result(revision, &bytes).ok_or_else(unknown_result)?.into())
         }
-        Out::Run(done) => Outcome::Run(runs::results_from_proto(done)?),
+        Out::Run(done) => Outcome::WriteGroup(write_groups::results_from_proto(done)?),
         Out::Session(id) => Outcome::Session { revision, id: SessionId(id) },
         Out::Listed(proto::ListDone { keys, more }) => Outcome::Keys { revision, keys, more },
         Out::Status(status) => Outcome::Status(Box::new(status_from_proto(*status)?)),

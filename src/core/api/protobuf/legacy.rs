@@ -120,7 +120,7 @@ fn text(outcome: &Outcome) -> Option<Bytes> {
         | Outcome::Storage(_)
         | Outcome::Report(_)
         | Outcome::Routine(_)
-        | Outcome::Run(_)
+        | Outcome::WriteGroup(_)
         | Outcome::Scanned { .. }
         | Outcome::Transaction(_)
         | Outcome::Session { .. }

@@ -10,7 +10,7 @@
 //! | the data of a log entry | `envelope.rs` | writes without ranges | [`encode_envelope_with`] | [`read_envelope`] |
 //! | a simple request or command, without a copy | `fast/simple.rs` | all | [`append_simple`] | [`simple_request`] |
 //! | a small transaction or write in a session, without a copy | `fast/compound.rs` | puts and deletes | [`BorrowedWrite::append_to`] | [`compound_request`] |
-//! | a run of writes or its results, within a frame | `runs.rs` | | | |
+//! | a write group or its results, within a frame | `write_groups.rs` | | | |
 //! | a routine or its result, within these | `routines.rs` | | | |
 //!
 //! `frame.rs` puts a length before each message on a connection. A `take` function reads directly from the connection's
@@ -43,7 +43,8 @@
 //! 4. Add random values of it to `src/core/api/testing/`, or to `src/protocols/wire/testing.rs` for a message of peers. The tests of
 //!    the codec and the fuzz targets use these values.
 //! 5. Add a field of a frequent message to `fast/mod.rs` or `fast/`, too. The comparison with prost fails until then.
-//! 6. Give a new request its row in `src/core/api/requests/description.rs`, and a new variant its view (`src/core/api/requests/views.rs`).
+//! 6. Give a new request its row in `src/core/api/requests/description.rs`, and a new variant its view
+//! (`src/core/api/requests/views.rs`).
 //!
 //! Older versions may run in the same cluster, and as clients:
 //!
@@ -73,10 +74,10 @@ pub mod log;
 mod members;
 mod reports;
 pub mod routines;
-mod runs;
 pub mod slow;
 mod transactions;
 mod watches;
+mod write_groups;
 
 pub use client::{ClientRequest, Style, encode_reply, encode_request, take_reply, take_request};
 pub use envelope::{

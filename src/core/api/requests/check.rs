@@ -41,8 +41,10 @@ impl Request {
             Request::Login(credentials) => check_credentials(credentials),
             Request::HashPassword(password) => check_new_password(password.expose()),
             Request::Image { prefix } => check_length("prefix", prefix),
-            Request::Run(run) if run.is_empty() => Err(Error::new(ErrorCode::BadArguments, "the run has no write")),
-            Request::Run(_)
+            Request::WriteGroup(group) if group.is_empty() => {
+                Err(Error::new(ErrorCode::BadArguments, "the run has no write"))
+            }
+            Request::WriteGroup(_)
             | Request::Status
             | Request::OpenSession
             | Request::LeaseTimeLeft(_)

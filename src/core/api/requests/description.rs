@@ -9,8 +9,8 @@ use bytes::Bytes;
 use raftkv_base::Revision;
 use raftkv_base::limits::{
     ETCD_LEVEL, EXPIRY_LEVEL, NUMBERED_ROUTINES_LEVEL, PIPELINES_LEVEL, POLL_WAIT_MAX, PROFILES_LEVEL, REDIS_LEVEL,
-    ROUTINE_ANSWER_BYTES_MAX, ROUTINES_LEVEL, RUNS_LEVEL, TRANSACTION_ANSWER_BYTES_MAX, TRANSACTION_KEYS_MAX,
-    TRANSACTIONS_LEVEL, TURN_REQUESTS_MAX, TURN_SCANS_MAX, VALUE_BYTES_MAX,
+    ROUTINE_ANSWER_BYTES_MAX, ROUTINES_LEVEL, TRANSACTION_ANSWER_BYTES_MAX, TRANSACTION_KEYS_MAX, TRANSACTIONS_LEVEL,
+    TURN_REQUESTS_MAX, TURN_SCANS_MAX, VALUE_BYTES_MAX, WRITE_GROUPS_LEVEL,
 };
 
 use crate::access::limits::SECRET_BYTES_MAX;
@@ -18,7 +18,7 @@ use crate::limits::SHORT_READ_KEYS_MAX;
 use crate::requests::redis::{ScriptCall, ScriptForm};
 use crate::requests::routine::RoutineBounds;
 use crate::{Action, Request, Scan, Transaction, WatchPoll};
-use crate::{Envelope, Instruction, LeaseCommand, Operation, Routine, WatchSetCall, WriteRun};
+use crate::{Envelope, Instruction, LeaseCommand, Operation, Routine, WatchSetCall, WriteGroup};
 
 /// The memory of a waiting request without its keys and values.
 const REQUEST_OVERHEAD_BYTES: usize = 128;
@@ -84,7 +84,7 @@ pub enum Subject<'a> {
     Operations(&'a [Operation]),
     Transaction(&'a Transaction),
     Routine(&'a Routine),
-    Run(&'a WriteRun),
+    WriteGroup(&'a WriteGroup),
     /// Any keys that the caller has rights for.
     Script(&'a ScriptCall),
 }
@@ -117,7 +117,7 @@ impl Request {
                 Description { overhead_bytes: 2 * REQUEST_OVERHEAD_BYTES, ..numbered }
             }
             Request::Routine(routine) => row(handling_of(routine.demands()), Subject::Routine(routine), ROUTINES_LEVEL),
-            Request::Run(run) => row(UnnumberedWrite, Subject::Run(run), RUNS_LEVEL),
+            Request::WriteGroup(group) => row(UnnumberedWrite, Subject::WriteGroup(group), WRITE_GROUPS_LEVEL),
             Request::Script(call) if call.form == ScriptForm::Pipeline => {
                 row(UnnumberedWrite, Subject::Script(call), PIPELINES_LEVEL)
             }
@@ -171,8 +171,8 @@ impl Request {
     #[inline]
     pub fn revokes_lease(&self) -> bool {
         let write = if let Request::Once { write, .. } = self { write } else { self };
-        if let Request::Run(run) = write {
-            run.revokes_lease()
+        if let Request::WriteGroup(group) = write {
+            group.revokes_lease()
         } else {
             matches!(write, Request::Lease(LeaseCommand::End(_)))
         }
@@ -245,7 +245,7 @@ impl<'a> Description<'a> {
             Subject::Transaction(transaction) if transaction.needs_etcd_level() => ETCD_LEVEL,
             Subject::Transaction(transaction) if transaction.has_lifetimes() => EXPIRY_LEVEL,
             Subject::Routine(routine) => self.level.max(Envelope::level_of(routine.demands().version)),
-            Subject::Run(run) => self.level.max(Envelope::level_of(run.version())),
+            Subject::WriteGroup(group) => self.level.max(Envelope::level_of(group.version())),
             Subject::NoKey
             | Subject::Value(_)
             | Subject::Key(_)
@@ -266,7 +266,7 @@ impl<'a> Description<'a> {
         if let Subject::Transaction(transaction) = self.subject { Some(transaction) } else { None }
     }
 
-    /// Whether the request only deletes one range. It may take long and needs its own log entry, so it must join no run.
+    /// Whether the request only deletes one range. It may take long and needs its own log entry, so it must join no write group.
     #[inline]
     pub fn is_lone_range_delete(self) -> bool {
         self.transaction().and_then(Transaction::lone_range_delete).is_some()
@@ -315,7 +315,7 @@ impl<'a> Description<'a> {
             | Subject::Operations(_)
             | Subject::Transaction(_)
             | Subject::Script(_)
-            | Subject::Run(_) => false,
+            | Subject::WriteGroup(_) => false,
         }
     }
 
@@ -337,7 +337,7 @@ impl<'a> Description<'a> {
             | Subject::WatchSet(_)
             | Subject::Operation(_)
             | Subject::Operations(_)
-            | Subject::Run(_) => 0,
+            | Subject::WriteGroup(_) => 0,
         }
     }
 
@@ -361,7 +361,7 @@ impl<'a> Description<'a> {
                 routine.demands().cost_bytes + routine.demands().parts * size_of::<Instruction>()
             }
             Subject::Script(call) => call.cost_bytes() + size_of::<ScriptCall>(),
-            Subject::Run(run) => run.cost_bytes() + size_of::<WriteRun>(),
+            Subject::WriteGroup(group) => group.cost_bytes() + size_of::<WriteGroup>(),
         };
         held + self.overhead_bytes
     }
@@ -378,7 +378,7 @@ impl<'a> Description<'a> {
             Subject::Operations(operations) => operations.len(),
             Subject::Transaction(transaction) => transaction.parts().max(1),
             Subject::Routine(routine) => routine.demands().parts.min(TURN_REQUESTS_MAX),
-            Subject::Run(run) => run.keys_max().min(TURN_REQUESTS_MAX),
+            Subject::WriteGroup(group) => group.keys_max().min(TURN_REQUESTS_MAX),
             Subject::NoKey
             | Subject::Value(_)
             | Subject::Key(_)
@@ -408,7 +408,7 @@ mod tests {
         for seed in 0..2000 {
             let request = testing::request(&mut Random::new(seed));
             let is_logged = matches!(request.describe().handling, Handling::Write | Handling::UnnumberedWrite);
-            if is_logged && !matches!(request, Request::Run(_) | Request::Script(_)) {
+            if is_logged && !matches!(request, Request::WriteGroup(_) | Request::Script(_)) {
                 let command = Command::from_write(request.clone());
                 assert_eq!(command.into_request(), request, "seed {seed}");
                 commands += 1;

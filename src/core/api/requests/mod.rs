@@ -5,7 +5,7 @@
 //! | `request`, `error`, `views` | requests, replies and error codes; exhaustive views of the released enums |
 //! | `description`, `check` | the properties of each request, and the check of its limits |
 //! | `command/`, `transaction/`, `routine`, `routine_bounds` | the writes in the log, and the cost of a routine |
-//! | `simple`, `run` | small requests for one key; joined writes |
+//! | `simple`, `write_group` | small requests for one key; joined writes |
 //! | `redis` | calls of scripts, and the cursors of scans |
 
 pub(crate) mod check;
@@ -16,7 +16,7 @@ pub mod redis;
 pub(crate) mod request;
 pub mod routine;
 mod routine_bounds;
-pub mod run;
 pub mod simple;
 pub mod transaction;
 pub mod views;
+pub mod write_group;

@@ -14,7 +14,7 @@ use crate::{
     LogPage, LogPoll, MemberChange, MemberList, NodeLoad, Report, Scan, ScanPage, SlowCommand, SlowList, StoredData,
     TimeLeft, Timeline, TraceCommand, Transaction, TransactionResult, WatchPoll,
 };
-use crate::{Instruction, Operation, Routine, RoutineResult, WriteRun, Written};
+use crate::{Instruction, Operation, Routine, RoutineResult, WriteGroup, Written};
 
 /// A client's request to the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,9 +99,9 @@ pub enum Request {
     /// A command of Redis or etcd.
     #[doc(hidden)]
     Routine(Arc<Routine>),
-    /// Several writes that share one log entry. The answer is [`Outcome::Run`].
+    /// Several writes that share one log entry. The answer is [`Outcome::WriteGroup`].
     #[doc(hidden)]
-    Run(Box<WriteRun>),
+    WriteGroup(Box<WriteGroup>),
     /// Makes the later requests of this connection those of a user. After a failure, the connection keeps its user.
     Login(Box<Credentials>),
     /// Makes the hash of a new password, for a client of etcd.
@@ -167,7 +167,7 @@ impl Request {
     /// Whether a session applies this write once, however often it is sent.
     #[doc(hidden)]
     pub fn is_numbered(&self) -> bool {
-        matches!(self, Request::Once { .. }) || matches!(self, Request::Run(run) if run.is_numbered())
+        matches!(self, Request::Once { .. }) || matches!(self, Request::WriteGroup(group) if group.is_numbered())
     }
 
     /// This write in a session, if there is an `id`.
@@ -386,9 +386,9 @@ pub enum Outcome {
     },
     #[doc(hidden)]
     Routine(Box<RoutineResult>),
-    /// One result for each write of a run, in order. An error in place of this outcome holds for all its writes.
+    /// One result for each write of a write group, in order. An error in place of this outcome holds for all its writes.
     #[doc(hidden)]
-    Run(Vec<Result<Outcome, Error>>),
+    WriteGroup(Vec<Result<Outcome, Error>>),
     /// The identity is anonymous if authentication is off, and the user unknown. A client gets only the user's name.
     #[doc(hidden)]
     LoggedIn(Arc<Identity>),

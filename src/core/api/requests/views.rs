@@ -19,7 +19,7 @@ use crate::{
     LeaseCommand, LeaseResult, Lifetime, LogPage, LogPoll, MemberChange, MemberList, MemberRequest, NodeLoad,
     Operation, Outcome, RefusedChange, Report, Request, Routine, RoutineResult, Scan, ScanContent, ScanPage,
     SlowCommand, SlowList, Status, StoredData, TimeLeft, Timeline, TraceCommand, Transaction, TransactionResult,
-    WatchPoll, WatchSetCall, WriteId, WriteRun, Written,
+    WatchPoll, WatchSetCall, WriteGroup, WriteId, Written,
 };
 
 /// Defines a view with the listed variants, and the method `view`. The first form borrows the fields, and the second
@@ -88,7 +88,7 @@ view! {
         Changes(poll: WatchPoll),
         WatchSet(call: WatchSetCall),
         Routine(routine: Routine),
-        Run(run: WriteRun),
+        WriteGroup(group: WriteGroup),
         Login(credentials: Credentials),
         HashPassword(password: Secret),
         Script(call: Arc<ScriptCall>),
@@ -167,7 +167,7 @@ view! {
         Changes { revision: Revision, page: Box<ChangePage> },
         WatchSet { revision: Revision, page: Box<crate::WatchSetPage> },
         Routine(it: Box<RoutineResult>),
-        Run(it: Vec<Result<Outcome, Error>>),
+        WriteGroup(it: Vec<Result<Outcome, Error>>),
         LoggedIn(it: Arc<Identity>),
         Hashed(it: Secret),
         Script(it: Bytes),

@@ -18,10 +18,10 @@ use crate::access::Caller;
 use crate::monitoring::health::{HealthReport, ProblemReport, Severity};
 use crate::{
     Action, ActionResult, Command, CommandKind, Comparison, Condition, Envelope, Error, ErrorCode, Expected, Found,
-    IfNotLeading, ImageChunk, KeyRange, Latency, Leader, MemberChange, MemberList, MemberRole, MemberStatus, Operation,
-    OperationProgress, Outcome, PeerStatus, Percentiles, ReadBy, Reply, Report, Request, RunAdmission, Scan, ScanPage,
-    ScrubStatus, SimpleExpected, SimpleWrite, SlowCommand, StageLatency, Status, StoredData, StoredSnapshot,
-    TakenBackup, TraceCommand, Transaction, TransactionResult, Unmet, WriteId, WriteRun, Written,
+    GroupAdmission, IfNotLeading, ImageChunk, KeyRange, Latency, Leader, MemberChange, MemberList, MemberRole,
+    MemberStatus, Operation, OperationProgress, Outcome, PeerStatus, Percentiles, ReadBy, Reply, Report, Request, Scan,
+    ScanPage, ScrubStatus, SimpleExpected, SimpleWrite, SlowCommand, StageLatency, Status, StoredData, StoredSnapshot,
+    TakenBackup, TraceCommand, Transaction, TransactionResult, Unmet, WriteGroup, WriteId, Written,
 };
 
 pub const fn node(id: u32) -> NodeId {
@@ -118,18 +118,18 @@ pub fn simple_write<'a>(random: &mut Random, key: &'a [u8], value: &'a [u8]) -> 
     }
 }
 
-fn run(random: &mut Random) -> WriteRun {
-    let mut run = WriteRun::new(if flag(random) { RunAdmission::EachWrite } else { RunAdmission::AllOrNone });
+fn group(random: &mut Random) -> WriteGroup {
+    let mut group = WriteGroup::new(if flag(random) { GroupAdmission::EachWrite } else { GroupAdmission::AllOrNone });
     let (key, value) = (bytes(random, 1), bytes(random, 0));
-    assert!(run.push_simple(&simple_write(random, &key, &value)));
+    assert!(group.push_simple(&simple_write(random, &key, &value)));
     for request in several(random, request) {
-        // The run declines most requests.
-        let _ = run.push(request);
+        // The write group declines most requests.
+        let _ = group.push(request);
     }
-    run
+    group
 }
 
-fn run_result(random: &mut Random) -> Result<Outcome, Error> {
+fn group_result(random: &mut Random) -> Result<Outcome, Error> {
     let revision = revision(random);
     match random.below(4) {
         0 => Err(Error::new(ErrorCode::NoSpace, text(random))),
@@ -160,7 +160,7 @@ pub fn request(random: &mut Random) -> Request {
         }
         27 if flag(random) => crate::Instruction::from(past_query(random)).into(),
         27 => access_instruction(random).into(),
-        26 => Request::Run(Box::new(run(random))),
+        26 => Request::WriteGroup(Box::new(group(random))),
         25 if random.below(4) == 0 => {
             let keys = vec![bytes(random, 1), bytes(random, 1)];
             let part =
@@ -260,7 +260,7 @@ fn outcome(random: &mut Random) -> Outcome {
         22 => Outcome::Script(bytes(random, 0)),
         21 => Outcome::Hashed(secret(random)),
         20 => Outcome::LoggedIn(identity(random).into()),
-        19 => Outcome::Run(several(random, run_result)),
+        19 => Outcome::WriteGroup(several(random, group_result)),
         18 => Outcome::Routine(Box::new(routine_result(random))),
         15 => Outcome::Lease { revision: at, result: lease_result(random) },
         16 => Outcome::TimeLeft { revision: at, left: maybe(random, time_left) },

@@ -2,7 +2,7 @@
 
 use raftkv_api::access::{Home, LeaseUse, Need, Needs, Right};
 use raftkv_api::testing::one_of;
-use raftkv_api::{ErrorCode, Instruction, Request, RunAdmission, WriteId, WriteRun};
+use raftkv_api::{ErrorCode, GroupAdmission, Instruction, Request, WriteGroup, WriteId};
 use raftkv_base::SessionId;
 
 use super::*;
@@ -88,7 +88,7 @@ fn each_built_in_role_has_only_its_own_power() {
 }
 
 #[test]
-fn a_simple_write_has_the_verdict_of_its_general_form_also_in_a_run_and_in_a_session() {
+fn a_simple_write_has_the_verdict_of_its_general_form_also_in_a_group_and_in_a_session() {
     let rules = Permission::ALL.map(|permission| add_rule("r", permission, KeyRange::key(permission.as_str())));
     let mut access = protected([AddRole { role: "r".into() }, add_user("ann", b"", &["r"])]);
     apply(&mut access, rules);
@@ -97,10 +97,11 @@ fn a_simple_write_has_the_verdict_of_its_general_form_also_in_a_run_and_in_a_ses
         let random = &mut Random::new(seed);
         let key = one_of(["read", "write", "readwrite", "none"], random);
         let write = testing::simple_write(random, key.as_bytes(), b"v");
-        let (request, mut run) = (write.to_command().into_request(), WriteRun::new(RunAdmission::EachWrite));
-        assert!(run.push_simple(&write));
+        let (request, mut group) = (write.to_command().into_request(), WriteGroup::new(GroupAdmission::EachWrite));
+        assert!(group.push_simple(&write));
         let numbered = request.clone().numbered(Some(WriteId { session: SessionId(1), number: 1, confirmed: 0 }));
-        let forms = [request, numbered, Request::Run(Box::new(run))].map(|form| authorizer.decide(&form).is_ok());
+        let forms =
+            [request, numbered, Request::WriteGroup(Box::new(group))].map(|form| authorizer.decide(&form).is_ok());
         let is_allowed = authorizer.decide(&write).is_ok();
         assert_eq!((forms, authorizer.decide(&write.to_command()).is_ok()), ([is_allowed; 3], is_allowed), "{write:?}");
         assert!(key == "write" || is_allowed == (key == "readwrite"), "{write:?}");

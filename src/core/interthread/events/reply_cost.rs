@@ -16,7 +16,7 @@ pub fn reply_cost_bytes(reply: &Reply) -> usize {
 /// Memory of a waiting result, in bytes.
 pub fn result_cost_bytes(result: &Result<Outcome, Error>) -> usize {
     let held = match result {
-        Ok(Outcome::Run(results)) => {
+        Ok(Outcome::WriteGroup(results)) => {
             let extra_bytes = |result: &Result<Outcome, Error>| match result {
                 Ok(Outcome::Transaction(_) | Outcome::Script(_)) => result_cost_bytes(result),
                 Ok(_) => 0,

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use raftkv_api::protobuf::LoggedCommand;
 use raftkv_api::{Expiry, Instruction, InstructionResult, KeyRange, LeaseCommand, Routine};
-use raftkv_base::limits::{ETCD_LEVEL, OLD_VALUE_BYTES_MAX, RUNS_LEVEL, TRANSACTION_KEYS_MAX};
+use raftkv_base::limits::{ETCD_LEVEL, OLD_VALUE_BYTES_MAX, TRANSACTION_KEYS_MAX, WRITE_GROUPS_LEVEL};
 use raftkv_base::{LeaseId, NodeId, Random};
 
 use super::expiry::{lease_with_keys, put_for};
@@ -96,7 +96,7 @@ fn a_count_equals_the_number_of_keys_in_its_range_after_any_writes() {
 
 #[test]
 fn a_past_version_keeps_its_lease_from_the_level_of_etcd_on() {
-    for (level, is_kept) in [(RUNS_LEVEL, false), (ETCD_LEVEL, true)] {
+    for (level, is_kept) in [(WRITE_GROUPS_LEVEL, false), (ETCD_LEVEL, true)] {
         let store = &mut store_at(level);
         let id = lease_with_keys(store, 1000, "k", 3);
         let leased = store.view().revision();
@@ -113,7 +113,7 @@ fn a_past_version_keeps_its_lease_from_the_level_of_etcd_on() {
 
 #[test]
 fn an_old_log_replays_with_the_old_limit_on_values() {
-    for (level, is_applied) in [(RUNS_LEVEL, false), (ETCD_LEVEL, true)] {
+    for (level, is_applied) in [(WRITE_GROUPS_LEVEL, false), (ETCD_LEVEL, true)] {
         let store = &mut store_at(level);
         store.apply(&put("k", vec![0; OLD_VALUE_BYTES_MAX]));
         store.apply(&routine(Instruction::Splice { key: "k".into(), offset: None, bytes: "x".into() }));

@@ -7,7 +7,7 @@ use raftkv_api::incident::IncidentKind::*;
 use raftkv_api::incident::{Incident, IncidentKind};
 use raftkv_api::testing::node;
 use raftkv_api::{
-    Action, Cause, Operation, Request, SLOW_KEY_BYTES_MAX, SpanKind, Transaction, Watch, WatchCursor, WriteRun,
+    Action, Cause, Operation, Request, SLOW_KEY_BYTES_MAX, SpanKind, Transaction, Watch, WatchCursor, WriteGroup,
 };
 use raftkv_base::Moment;
 
@@ -144,9 +144,9 @@ fn a_large_entry_explains_only_the_time_that_its_size_can_take() {
 fn a_summary_has_the_first_key_and_leaves_out_requests_that_wait_on_purpose() {
     let said =
         |request: Request| RequestSummary::from_request(&request).map(|it| (it.command, it.key().map(<[u8]>::to_vec)));
-    let mut run = WriteRun::default();
-    ["first", "second"].into_iter().for_each(|key| run.push(put(key)).unwrap());
-    assert_eq!(said(Request::Run(run.into())), Some(("put", Some(b"first".to_vec()))));
+    let mut group = WriteGroup::default();
+    ["first", "second"].into_iter().for_each(|key| group.push(put(key)).unwrap());
+    assert_eq!(said(Request::WriteGroup(group.into())), Some(("put", Some(b"first".to_vec()))));
     assert_eq!(said(Transaction::new().then(Action::delete("a")).into()), Some(("delete", Some(b"a".to_vec()))));
     assert_eq!(said(Request::OpenSession), Some(("open a session", None)));
     let poll = WatchCursor::new(Watch::prefix("a")).request(Duration::from_secs(1));

@@ -1,7 +1,7 @@
 //! Times the requests of one event loop's clients, for the log of slow requests and for traces. A client that turns on
 //! tracing gets a *timeline* for each request: the request's stages with their times.
 //!
-//! A request is *in flight* from its delivery to consensus until its answer. A *run* (a batch of consecutive writes)
+//! A request is *in flight* from its delivery to consensus until its answer. A *write group* (a batch of consecutive writes)
 //! counts as one request. While a request is in flight, a slot in a table holds its timestamps. The timestamps reuse
 //! the clock readings of the module `meter`. While the node holds the leader lease, the loop answers some reads without
 //! consensus. These reads are never in flight.
@@ -118,7 +118,7 @@ impl InFlightRequests {
         let arrived =
             RequestTiming::new(summary.unwrap_or(RequestSummary::NOTHING), client, origin.requester.caller, began);
         let requests = match request.describe().subject {
-            Subject::Run(run) => run.len() as u32,
+            Subject::WriteGroup(group) => group.len() as u32,
             Subject::Operations(operations) => operations.len() as u32,
             _ => origin.requests,
         };

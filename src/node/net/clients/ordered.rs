@@ -148,8 +148,8 @@ impl OrderedPort {
         if let Some(first) = self.pending.first() {
             // Consensus may have changed the users during the decoding.
             dispatcher.refresh_user(client, || connection.transport.certificate_name());
-            // Most writes come in runs, so this quick test spares them the attempt to read.
-            if !matches!(first.request, Request::Run(_)) {
+            // Most writes come in write groups, so this quick test spares them the attempt to read.
+            if !matches!(first.request, Request::WriteGroup(_)) {
                 remaining = self.answer_pending_reads(client, &mut connection.unread, dispatcher, budget, now);
             }
         }

@@ -8,7 +8,7 @@
 //! ```text
 //! ordered connection ------> +- a short read under a lease ------------------> answered at once
 //! (lines, frames, RESP)      +- another short read, in a loop of a group ----> read round --+
-//! multiplexed connection --> +- a small write -----------> run, and scheduler -------------+-> take_outgoing
+//! multiplexed connection --> +- a small write -----------> write group, and scheduler -----+-> take_outgoing
 //! (HTTP, gRPC)               +- any other request -------> scheduler ----------------------+
 //!
 //! Recipients <-- on_reply <-- consensus
@@ -20,7 +20,7 @@
 //! connections can share one request to consensus.
 //!
 //! A *short read* takes little time, so the event loop may execute the read itself. A *read round* collects short reads
-//! until consensus has confirmed that this node's state is current. A *run* joins small writes into one request. A
+//! until consensus has confirmed that this node's state is current. A *write group* joins small writes into one request. A
 //! *group* consists of the event loops that serve one port together.
 //!
 //! | file | content |
@@ -34,7 +34,7 @@
 //! | `write_pattern` | classifies a connection: few small writes, or a flood of writes |
 //! | `local_reads` | reads the applied state, under a lease or after a confirmation |
 //! | `read_rounds` | holds reads until consensus has confirmed the state |
-//! | `runs` | joins small writes into one request, and splits its answer |
+//! | `write_groups` | joins small writes into one request, and splits its answer |
 //! | `outgoing` | the queue of events for consensus and the watch engine |
 //! | `replies`, `recipients` | passes each answer to its connections; the interface to those connections |
 
@@ -51,12 +51,12 @@ mod pending_calls;
 mod read_rounds;
 pub(crate) mod recipients;
 mod replies;
-pub(crate) mod runs;
 pub(crate) mod scheduler;
 mod scheduling;
 #[cfg(test)]
 mod tests;
 pub(crate) mod waiting;
+pub(crate) mod write_groups;
 pub(crate) mod write_pattern;
 
 use std::collections::BTreeMap;
@@ -233,7 +233,7 @@ impl Dispatcher {
     }
 
     /// Counts an answer in the metrics, and frees its part of the limit on requests. The answer completes `requests`
-    /// client requests; a run contains several requests. [`Admission`] has counted them as `admitted` requests.
+    /// client requests; a write group contains several requests. [`Admission`] has counted them as `admitted` requests.
     #[inline]
     fn count_reply(&mut self, reply: &Reply, requests: u32, admitted: u32) {
         self.counters.count_reply(reply, requests);
@@ -241,7 +241,7 @@ impl Dispatcher {
     }
 
     /// Moves the shared requests to the outgoing events, so that no further call can join them. Several connections can
-    /// share a get, a run, or the confirmation request of the open read round.
+    /// share a get, a write group, or the confirmation request of the open read round.
     #[inline(always)]
     pub fn end_batch(&mut self) {
         self.pending_calls.end_batch(&mut self.outgoing);

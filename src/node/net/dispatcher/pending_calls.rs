@@ -5,20 +5,20 @@
 //! wait at the same time. A poll is a request of a watch, and waits for a change.
 //!
 //! Several calls can share one request. Consecutive equal gets share one get, and small writes are joined into one
-//! *run*. A shared request is *joinable* until it is sent. `end_batch` sends all requests that are still joinable.
+//! *write group*. A shared request is *joinable* until it is sent. `end_batch` sends all requests that are still joinable.
 //!
 //! The event loops of the HTTP port run this code. The code does no I/O and reads no clock.
 
 use std::collections::BTreeMap;
 
-use raftkv_api::{Answer, ReadBy, Request, WriteRun};
+use raftkv_api::{Answer, ReadBy, Request, WriteGroup};
 use raftkv_base::Moment;
 use raftkv_interthread::events::{Charge, ConnectionId, LoopId, Origin, ReplyAddress, RequestHandle, Requester};
 use smallvec::{SmallVec, smallvec};
 
-use super::runs;
+use super::write_groups;
 use crate::dispatcher::outgoing::OutgoingQueue;
-use crate::dispatcher::runs::Joined;
+use crate::dispatcher::write_groups::Joined;
 use crate::slots::Slots;
 use crate::{Admission, CallTag, Recipients};
 
@@ -32,7 +32,7 @@ struct SentRequest {
     kind: RequestKind,
 }
 
-/// A get or a run that has not been sent yet, so further calls may join it.
+/// A get or a write group that has not been sent yet, so further calls may join it.
 struct JoinableRequest<R> {
     request: R,
     calls: Calls,
@@ -60,8 +60,8 @@ enum RequestKind {
     Read,
     Poll,
     Write,
-    /// A run of writes. The n-th call owns the n-th write.
-    Run,
+    /// A write group. The n-th call owns the n-th write.
+    WriteGroup,
 }
 
 pub(super) struct PendingCalls {
@@ -70,8 +70,8 @@ pub(super) struct PendingCalls {
     /// The handle of each waiting poll, by its connection and the number of its call.
     polls: BTreeMap<(ConnectionId, u32), RequestHandle>,
     get: Option<JoinableRequest<Request>>,
-    run: Option<JoinableRequest<Box<WriteRun>>>,
-    /// The client that has made the calls in `get` and `run`. A request has one requester, so only calls of the same
+    group: Option<JoinableRequest<Box<WriteGroup>>>,
+    /// The client that has made the calls in `get` and `group`. A request has one requester, so only calls of the same
     /// client may join these two requests.
     requester: Requester,
 }
@@ -83,7 +83,7 @@ impl PendingCalls {
             sent: Slots::new(0),
             polls: BTreeMap::new(),
             get: None,
-            run: None,
+            group: None,
             requester: Requester::ANONYMOUS,
         }
     }
@@ -98,7 +98,7 @@ impl PendingCalls {
         }
     }
 
-    /// Adds a write to the joinable run, or sends the write alone if it can't be part of a run. `level` is the feature
+    /// Adds a write to the joinable write group, or sends the write alone if it can't be part of a group. `level` is the feature
     /// level that all members can read.
     #[inline]
     pub fn add_write(
@@ -109,13 +109,17 @@ impl PendingCalls {
         level: u32,
         outgoing: &mut OutgoingQueue,
     ) {
-        let open_run = self.run.as_mut().filter(|run| run.charge.class == charge.class).map(|run| &mut *run.request);
-        let joined = if level >= runs::MULTIPLEXED_LEVEL { runs::join(open_run, write) } else { Err(write) };
+        let open_group =
+            self.group.as_mut().filter(|group| group.charge.class == charge.class).map(|group| &mut *group.request);
+        let joined =
+            if level >= write_groups::MULTIPLEXED_LEVEL { write_groups::join(open_group, write) } else { Err(write) };
         match joined {
-            Ok(Joined::Open { .. }) => self.run.as_mut().expect("the write has joined this run").add_call(call, charge),
-            Ok(Joined::New(run)) => {
-                self.issue_run(outgoing);
-                self.run = Some(JoinableRequest::new(run, call, charge, outgoing));
+            Ok(Joined::Open { .. }) => {
+                self.group.as_mut().expect("the write has joined this group").add_call(call, charge)
+            }
+            Ok(Joined::New(group)) => {
+                self.issue_group(outgoing);
+                self.group = Some(JoinableRequest::new(group, call, charge, outgoing));
             }
             Err(write) => {
                 self.issue(write, smallvec![call], RequestKind::Write, charge, outgoing);
@@ -159,12 +163,12 @@ impl PendingCalls {
         }
     }
 
-    /// Sends the joinable get and the joinable run.
+    /// Sends the joinable get and the joinable write group.
     #[inline]
     pub fn end_batch(&mut self, outgoing: &mut OutgoingQueue) {
-        if self.get.is_some() || self.run.is_some() {
+        if self.get.is_some() || self.group.is_some() {
             self.issue_get(outgoing);
-            self.issue_run(outgoing);
+            self.issue_group(outgoing);
         }
     }
 
@@ -174,10 +178,10 @@ impl PendingCalls {
         }
     }
 
-    fn issue_run(&mut self, outgoing: &mut OutgoingQueue) {
-        if let Some(JoinableRequest { request: run, calls, charge, queued_at }) = self.run.take() {
+    fn issue_group(&mut self, outgoing: &mut OutgoingQueue) {
+        if let Some(JoinableRequest { request: group, calls, charge, queued_at }) = self.group.take() {
             outgoing.with_queued_at(queued_at, |outgoing| {
-                self.issue(Request::Run(run), calls, RequestKind::Run, charge, outgoing)
+                self.issue(Request::WriteGroup(group), calls, RequestKind::WriteGroup, charge, outgoing)
             });
         }
     }
@@ -207,7 +211,7 @@ impl PendingCalls {
     }
 
     pub fn is_write(&self, handle: RequestHandle) -> bool {
-        self.sent.get(handle).is_some_and(|sent| matches!(sent.kind, RequestKind::Write | RequestKind::Run))
+        self.sent.get(handle).is_some_and(|sent| matches!(sent.kind, RequestKind::Write | RequestKind::WriteGroup))
     }
 
     /// The handles of all requests without an answer.
@@ -215,7 +219,7 @@ impl PendingCalls {
         self.sent.ids()
     }
 
-    /// Passes an answer to all calls that wait for it. Each call of a run gets the result of its own write.
+    /// Passes an answer to all calls that wait for it. Each call of a write group gets the result of its own write.
     pub fn answer(
         &mut self,
         handle: RequestHandle,
@@ -224,8 +228,8 @@ impl PendingCalls {
         recipients: &mut impl Recipients,
     ) {
         let Some(SentRequest { mut calls, kind }) = self.sent.remove(handle) else { return };
-        if kind == RequestKind::Run
-            && let Some(results) = runs::split(&mut answer, calls.len())
+        if kind == RequestKind::WriteGroup
+            && let Some(results) = write_groups::split(&mut answer, calls.len())
         {
             for ((id, tag), result) in calls.into_iter().zip(results) {
                 recipients.on_answer(id, tag, result);

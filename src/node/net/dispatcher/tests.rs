@@ -8,7 +8,7 @@ use bytes::BytesMut;
 use raftkv_api::{
     Answer, ErrorCode, IfNotLeading, KeyRange, LeaseCommand, Operation, Outcome, Reply, Request, WatchPoll,
 };
-use raftkv_base::limits::{ETCD_LEVEL, PEER_PROTOCOL_LEVEL, RUNS_LEVEL};
+use raftkv_base::limits::{ETCD_LEVEL, PEER_PROTOCOL_LEVEL, WRITE_GROUPS_LEVEL};
 use raftkv_base::{LeaseId, Moment, NodeId, Revision};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{CLEAN_UP_PART, ConnectionId, FromNet, LoopId, Origin, ReplyAddress};
@@ -141,7 +141,7 @@ fn a_queued_call_shows_in_the_gauge_and_leaves_with_the_start_of_its_own_wait() 
     dispatcher.admit_waiting(|| Moment(100), &mut Connections::default());
     assert_eq!(dispatcher.counters.waiting_requests.load(Relaxed), 2);
     for (origin, _) in requests(&mut dispatcher) {
-        answer(&mut dispatcher, origin, Outcome::Run(vec![Ok(Outcome::Put { revision: Revision(1) })]));
+        answer(&mut dispatcher, origin, Outcome::WriteGroup(vec![Ok(Outcome::Put { revision: Revision(1) })]));
     }
     dispatcher.admit_waiting(|| Moment(200), &mut Connections::default());
     assert_eq!(dispatcher.counters.waiting_requests.load(Relaxed), 0);
@@ -159,15 +159,15 @@ fn a_get_is_answered_at_once_only_before_the_lease_expires() {
 }
 
 #[test]
-fn the_writes_of_several_connections_are_one_run_once_all_members_can_read_it() {
-    for (level, count) in [(RUNS_LEVEL, 2), (ETCD_LEVEL, 1)] {
+fn the_writes_of_several_connections_are_one_group_once_all_members_can_read_it() {
+    for (level, count) in [(WRITE_GROUPS_LEVEL, 2), (ETCD_LEVEL, 1)] {
         let (mut dispatcher, _) = dispatcher(level, 10);
         assert_eq!([1, 2].map(|slot| ask(&mut dispatcher, slot, 1, put())), [None, None]);
         let sent = requests(&mut dispatcher);
         assert_eq!(sent.len(), count);
-        if let [(origin, Request::Run(_))] = sent[..] {
+        if let [(origin, Request::WriteGroup(_))] = sent[..] {
             let [first, second] = [1, 2].map(|revision| Ok(Outcome::Put { revision: Revision(revision) }));
-            let results = Outcome::Run(vec![first.clone(), second.clone()]);
+            let results = Outcome::WriteGroup(vec![first.clone(), second.clone()]);
             assert_eq!(answer(&mut dispatcher, origin, results), [(1, first), (2, second)]);
         }
     }
@@ -242,7 +242,7 @@ fn a_closed_connection_gives_back_each_request_once() {
 
 /// Three writes of connection 9 fill the window, and each further request counts as large.
 fn full_dispatcher() -> (Dispatcher, Arc<SharedState>, Vec<Origin>) {
-    let (mut dispatcher, shared) = dispatcher(RUNS_LEVEL, 100);
+    let (mut dispatcher, shared) = dispatcher(WRITE_GROUPS_LEVEL, 100);
     dispatcher.set_work_min(1 << 20);
     (1..=3).for_each(|call| assert_eq!(ask(&mut dispatcher, 9, call, put()), None));
     let origins = Vec::from_iter(requests(&mut dispatcher).into_iter().map(|(origin, _)| origin));
@@ -270,7 +270,7 @@ fn a_keep_alive_passes_the_waiting_writes_except_those_of_its_ordered_connection
     let admitted = free_capacity(&mut dispatcher, origins[0], &mut connections);
     let admitted = [admitted, free_capacity(&mut dispatcher, origins[1], &mut connections)].concat();
     let own = Vec::from_iter(admitted.into_iter().filter(|(origin, _)| origin.address.connection().is_some()));
-    assert!(matches!(&own[..], [(_, Request::Run(_))]), "{own:?}");
+    assert!(matches!(&own[..], [(_, Request::WriteGroup(_))]), "{own:?}");
     assert!(connections.ordered.unwrap().pipeline.wants_input());
 }
 
@@ -292,7 +292,7 @@ fn keep_alives_and_other_writes_of_a_connection_are_never_in_flight_together() {
 }
 
 #[test]
-fn the_keep_alives_of_calls_join_no_run() {
+fn the_keep_alives_of_calls_join_no_group() {
     let (mut dispatcher, _) = dispatcher(PEER_PROTOCOL_LEVEL, 100);
     let keep = Request::Lease(LeaseCommand::Keep(LeaseId(7)));
     for call in [1, 2] {
@@ -384,7 +384,7 @@ fn another_address_gets_the_remaining_capacity_only_after_the_next_read_of_a_res
         RequestContext::new(&mut dispatcher, connection(1), PortState::default(), &|| Moment(100), remote);
     context.ask(CallTag { call: 1, part: 0 }, Default::default(), larger.clone());
     answer(&mut dispatcher, origins[0], Outcome::Put { revision: Revision(1) });
-    assert!(matches!(free_capacity(&mut dispatcher, origins[1], &mut connections)[..], [(_, Request::Run(_))]));
+    assert!(matches!(free_capacity(&mut dispatcher, origins[1], &mut connections)[..], [(_, Request::WriteGroup(_))]));
     dispatcher.begin_turn();
     dispatcher.admit_waiting(|| Moment(200), &mut connections);
     assert!(matches!(&requests(&mut dispatcher)[..], [(_, only)] if *only == larger));

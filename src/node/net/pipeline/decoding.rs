@@ -9,7 +9,7 @@
 //!    borrows from the input.
 //! 3. `Protocol::next` reads all other requests, and allocates them.
 //!
-//! Consecutive small writes are joined into one request, a *run*, which takes one slot. Runs are used only if all
+//! Consecutive small writes are joined into one request, a *write group*, which takes one slot. Groups are used only if all
 //! members of the cluster can decode them. Every other request gets its own slot. The connection's event loop runs this
 //! code. The code does no I/O and reads no clock.
 
@@ -99,7 +99,7 @@ impl RequestPipeline {
         true
     }
 
-    /// Adds a small write to a run, and gives any other request its own slot.
+    /// Adds a small write to a write group, and gives any other request its own slot.
     #[inline(always)]
     fn take_request(
         &mut self,
@@ -150,7 +150,7 @@ impl RequestPipeline {
                 }
                 Err(refusal) => self.requests.push_refusal(refusal, AnswerLength::Whole),
                 Ok(action) => {
-                    self.requests.fit_last_run();
+                    self.requests.fit_last_group();
                     self.requests.push_request(action.to_request(), if_not_leading, AnswerLength::Whole, admission);
                 }
             }
@@ -158,7 +158,7 @@ impl RequestPipeline {
         self.finish_borrowing(rest.len());
     }
 
-    /// Decodes the compound writes at the front of the input, and adds them to a run. Returns whether it has decoded
+    /// Decodes the compound writes at the front of the input, and adds them to a write group. Returns whether it has decoded
     /// any write. This function can't add a user's key prefix (the *home*) to the keys. If the user has a home,
     /// `Protocol::next` decodes these writes instead.
     #[inline(never)]
@@ -187,12 +187,12 @@ impl RequestPipeline {
         let taken_bytes = self.input.bytes.len() - rest_bytes;
         if taken_bytes > 0 {
             input::consume(&mut self.input.bytes, taken_bytes);
-            self.requests.fit_last_run();
+            self.requests.fit_last_group();
         }
         taken_bytes > 0
     }
 
-    /// Adds a small write to a run. If the request needs its own slot, this method returns the request in `Err`.
+    /// Adds a small write to a write group. If the request needs its own slot, this method returns the request in `Err`.
     #[inline(always)]
     fn join_if_small(
         &mut self,

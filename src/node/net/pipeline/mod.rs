@@ -46,7 +46,7 @@ use raftkv_redis::{Delivery, RespHost};
 use raftkv_wire::Hello;
 use raftkv_wire::protocol::lines;
 
-use crate::dispatcher::runs;
+use crate::dispatcher::write_groups;
 use crate::memory::ledger::UNCOUNTED_BYTES;
 use crate::pipeline::detection::Detection;
 use crate::pipeline::input::{InputBuffer, InputState};
@@ -84,8 +84,8 @@ pub struct RequestPipeline {
     pub(crate) admits_redis: bool,
     /// The number of requests that have been decoded so far.
     decoded_requests: u64,
-    /// Whether consecutive small writes are joined into one request, a *run*. This requires that all members of the
-    /// cluster can decode runs.
+    /// Whether consecutive small writes are joined into one request, a *write group*. This requires that all members of the
+    /// cluster can decode write groups.
     joins_writes: bool,
     /// The offset of the first provisional answer in the output. The loop has read these answers from the state, but
     /// has not checked the leader lease yet. The answers must not be sent before that check.
@@ -130,7 +130,7 @@ impl RequestPipeline {
 
     /// Sets the feature level that all members of the cluster can read.
     pub fn set_feature_level(&mut self, level: u32) {
-        self.joins_writes = level >= runs::ORDERED_LEVEL;
+        self.joins_writes = level >= write_groups::ORDERED_LEVEL;
         self.requests.has_pipelines_level = level >= PIPELINES_LEVEL;
     }
 

@@ -189,7 +189,8 @@ impl Auditor {
             if self.open_status_queries.remove(origin) {
                 continue;
             }
-            let results = if let Ok(Outcome::Run(results)) = result { results } else { std::slice::from_ref(result) };
+            let results =
+                if let Ok(Outcome::WriteGroup(results)) = result { results } else { std::slice::from_ref(result) };
             for error in results.iter().filter_map(|result| result.as_ref().err()) {
                 if matches!(error.code, LoginRequired | PermissionDenied | QuotaExceeded) {
                     let user = user_of(state, origin.requester.caller);

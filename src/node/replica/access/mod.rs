@@ -22,8 +22,8 @@ use raftkv_api::access::{AccessChange, AccessMode, Caller, Needs, Privilege, Sec
 use raftkv_api::protobuf::LoggedCommand;
 use raftkv_api::redis::ScriptForm;
 use raftkv_api::{
-    Answer, CapacityLimit, CommandKind, Error, ErrorCode, Handling, Instruction, KeyRange, MemberChange, Outcome,
-    Request, Routine, RunAdmission, Status,
+    Answer, CapacityLimit, CommandKind, Error, ErrorCode, GroupAdmission, Handling, Instruction, KeyRange,
+    MemberChange, Outcome, Request, Routine, Status,
 };
 use raftkv_auth::{Access, Rates, secrets};
 use raftkv_base::address::is_loopback;
@@ -281,25 +281,25 @@ impl AccessControl {
         self.lockout.check(turn, proposer, recipient, change)
     }
 
-    /// The writes of a run are separate requests of their client. `apply` refuses each write that lacks its right.
+    /// The writes of a write group are separate requests of their client. `apply` refuses each write that lacks its right.
     fn allows_a_part(&self, state: &StateMachine, recipient: Recipient, write: &Request) -> bool {
-        let Request::Run(run) = write else { return false };
+        let Request::WriteGroup(group) = write else { return false };
         let store = state.store();
         let authorizer = store.view().authorizer(recipient.caller());
         let stop_if_allowed =
             |command: &LoggedCommand<'_>| if authorizer.enforce(command).is_ok() { Err(()) } else { Ok(()) };
-        run.admission == RunAdmission::EachWrite && run.try_each_command(stop_if_allowed).is_err()
+        group.admission == GroupAdmission::EachWrite && group.try_each_command(stop_if_allowed).is_err()
     }
 
     /// Gives each write of a refused run the sentence about its own key.
     pub fn refusal_of(&self, state: &StateMachine, recipient: Recipient, write: &Request, refusal: Error) -> Answer {
         match write {
-            Request::Run(run)
-                if run.admission == RunAdmission::EachWrite && refusal.code == ErrorCode::PermissionDenied =>
+            Request::WriteGroup(group)
+                if group.admission == GroupAdmission::EachWrite && refusal.code == ErrorCode::PermissionDenied =>
             {
                 let refuse =
                     |command| Err(self.enforce(state, recipient, command).err().unwrap_or_else(|| refusal.clone()));
-                Ok(Outcome::Run(run.commands().iter().map(refuse).collect()))
+                Ok(Outcome::WriteGroup(group.commands().iter().map(refuse).collect()))
             }
             _ => Err(refusal),
         }

@@ -36,7 +36,7 @@ pub fn admit(
         return rates.admit_later_part(now, rights);
     }
     let requests = match request {
-        Request::Run(run) => run.len() as u32,
+        Request::WriteGroup(group) => group.len() as u32,
         // See `AccessControl::shorten_limited_pipeline`.
         Request::Script(_) => 1,
         _ => origin.requests,

@@ -327,7 +327,7 @@ fn return_script(turn: &TurnContext, forwarder: &mut Forwarder, script: OpenScri
 
 /// How many of the first routines have held their conditions. The error has refused the first routine, or all of them.
 fn count_held(outcome: &Answer) -> Result<usize, Error> {
-    let Outcome::Run(results) = outcome.as_ref().map_err(Error::clone)? else {
+    let Outcome::WriteGroup(results) = outcome.as_ref().map_err(Error::clone)? else {
         unreachable!("see `WriteKind::Scripts`")
     };
     results[0].as_ref().map_err(Error::clone)?;
@@ -343,7 +343,7 @@ fn results_of(answers: Vec<Bytes>) -> impl Iterator<Item = Answer> {
 fn join_results(script: &OpenScript, results: impl IntoIterator<Item = Answer>) -> Answer {
     let mut results = results.into_iter();
     if script.call.form == ScriptForm::Pipeline {
-        Ok(Outcome::Run(results.collect()))
+        Ok(Outcome::WriteGroup(results.collect()))
     } else {
         results.next().expect("a call has a result")
     }

@@ -1,7 +1,7 @@
 //! When the revocation of a lease is answered, and how many leases a leader grants.
 
 use raftkv_api::protobuf::encode_envelope;
-use raftkv_api::{Command, CommandKind, Envelope, Expiry, Instruction, LeaseCommand, LeaseResult, WriteId, WriteRun};
+use raftkv_api::{Command, CommandKind, Envelope, Expiry, Instruction, LeaseCommand, LeaseResult, WriteGroup, WriteId};
 use raftkv_base::LeaseId;
 use raftkv_base::limits::{EXPIRED_KEYS_MAX, EXPIRY_OVERHEAD_BYTES, LEASES_MAX, MANY_LEASES_LEVEL};
 
@@ -57,14 +57,14 @@ fn a_revocation_and_its_retry_and_a_second_revocation_are_answered_after_the_las
         panic!("a session opens")
     };
     let numbered = END.numbered(Some(WriteId { session, number: 1, confirmed: 0 }));
-    let mut run = WriteRun::default();
-    run.push(END).unwrap();
-    for request in [numbered.clone(), numbered, Request::Run(Box::new(run))] {
+    let mut group = WriteGroup::default();
+    group.push(END).unwrap();
+    for request in [numbered.clone(), numbered, Request::WriteGroup(Box::new(group))] {
         rig.ask(request);
     }
     let [first, retry, second] = &await_answers(&mut rig)[..] else { panic!("all three are answered together") };
     assert_eq!((first.result.clone(), first), (Ok(ended_now(&rig, 2 * EXPIRED_KEYS_MAX + 1)), retry));
-    let Ok(Outcome::Run(results)) = &second.result else { panic!("{second:?}") };
+    let Ok(Outcome::WriteGroup(results)) = &second.result else { panic!("{second:?}") };
     assert_eq!(results[0].as_ref().unwrap_err().code, ErrorCode::LeaseExpired);
 }
 
@@ -117,9 +117,9 @@ fn a_lease_without_space_is_refused_before_the_log() {
     for mut rig in [false, true].map(small_leader) {
         // These grants count although they are not applied yet.
         assert!(replies(&rig.ask(grants(1..=1000))).is_empty());
-        let mut run = WriteRun::default();
-        run.push(Instruction::Grant { id: LeaseId(2000), ttl_ms: 1000 }.into()).unwrap();
-        for grant in [GRANT, grants(2000..2001), Request::Run(Box::new(run))] {
+        let mut group = WriteGroup::default();
+        group.push(Instruction::Grant { id: LeaseId(2000), ttl_ms: 1000 }.into()).unwrap();
+        for grant in [GRANT, grants(2000..2001), Request::WriteGroup(Box::new(group))] {
             let refused = rig.ask(grant);
             let error = replies(&refused)[0].1.result.clone().unwrap_err();
             assert!(error.code == ErrorCode::NoSpace && error.message.contains("more than 1000 leases"), "{error}");

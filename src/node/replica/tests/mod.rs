@@ -23,7 +23,6 @@ mod proven_reads;
 mod quota;
 mod rejoin;
 mod routines;
-mod runs;
 mod scripts;
 mod snapshot_requests;
 mod snapshots;
@@ -34,6 +33,7 @@ mod transactions;
 mod two_histories;
 mod urls;
 mod watches;
+mod write_groups;
 
 use std::time::Duration;
 

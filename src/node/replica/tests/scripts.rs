@@ -79,7 +79,7 @@ impl Scripting {
         };
         let answer = match reply.result {
             Ok(Outcome::Script(_)) => Ok(shown(&reply.result)),
-            Ok(Outcome::Run(results)) => Ok(Vec::from_iter(results.iter().map(shown)).join(" ")),
+            Ok(Outcome::WriteGroup(results)) => Ok(Vec::from_iter(results.iter().map(shown)).join(" ")),
             Ok(_) => return,
             Err(error) => Err(error.code),
         };

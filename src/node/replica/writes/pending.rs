@@ -32,7 +32,7 @@ pub struct PendingWrite {
     /// The number of the request's commands.
     pub length: usize,
     pub kind: WriteKind,
-    /// For a run of which the leader has refused some writes: one element for each write of the run. A write with an
+    /// For a write group of which the leader has refused some writes: one element for each write of the group. A write with an
     /// error here has no command in the entry. It is empty if the leader has not judged the writes one by one.
     pub refusals: Box<[Option<Error>]>,
     /// The leases that the request revokes, each with the position of its command in the request.
@@ -60,12 +60,14 @@ impl PendingWrite {
             }
             WriteKind::RangeDelete => range_deletes::answer(results.next().expect("a request has a command")),
             WriteKind::List => reply::of_list(results.take(self.length)),
-            WriteKind::Run | WriteKind::Scripts if self.refusals.is_empty() => {
-                Ok(Outcome::Run(results.take(self.length).map(reply::of_command).collect()))
+            WriteKind::WriteGroup | WriteKind::Scripts if self.refusals.is_empty() => {
+                Ok(Outcome::WriteGroup(results.take(self.length).map(reply::of_command).collect()))
             }
-            WriteKind::Run | WriteKind::Scripts => {
+            WriteKind::WriteGroup | WriteKind::Scripts => {
                 let mut next = || reply::of_command(results.next().expect("an admitted write has a command"));
-                Ok(Outcome::Run(self.refusals.into_iter().map(|refusal| refusal.map_or_else(&mut next, Err)).collect()))
+                Ok(Outcome::WriteGroup(
+                    self.refusals.into_iter().map(|refusal| refusal.map_or_else(&mut next, Err)).collect(),
+                ))
             }
         }
     }

@@ -1,7 +1,7 @@
 //! The writes of one request, from their admission until they are in a log entry. Pure; runs on the consensus thread.
 //!
-//! A *run* is a series of independent writes that the net thread has joined into one request. It usually stays encoded,
-//! and its bytes are copied into the entry. The leader decodes a run only if it must complete or check each write, for
+//! A *write group* is a series of independent writes that the net thread has joined into one request. It usually stays encoded,
+//! and its bytes are copied into the entry. The leader decodes a group only if it must complete or check each write, for
 //! example while memory or disk space is short.
 
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftkv_api::access::limits::CALLER_BYTES_MAX;
 use raftkv_api::protobuf::{LARGE_WRITE_BYTES_MIN, append_command, encode_envelope_with, encoded_bytes_max};
-use raftkv_api::{Command, CommandKind, EntryTimes, Error, Request, Routine, RunAdmission, WriteRun};
+use raftkv_api::{Command, CommandKind, EntryTimes, Error, GroupAdmission, Request, Routine, WriteGroup};
 use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{
     BATCH_BYTES_MAX, CALLERS_ENVELOPE_VERSION, ENTRY_DATA_BYTES_MAX, ENVELOPE_OPERATIONS_MAX, ENVELOPE_VERSION,
@@ -31,11 +31,11 @@ pub enum WriteKind {
     /// The commands get one answer. One entry contains the whole list, so a change of the leader can't split it.
     List,
     /// Each command gets its own answer.
-    Run,
+    WriteGroup,
     /// The effects of a script, or of the scripts of a pipeline. Each command gets its own answer, but a limit refuses all or none.
     Scripts,
-    /// A transaction that only deletes one range, before the leader has chosen its form. A write in a run does not count, because the
-    /// writes of a run share one entry.
+    /// A transaction that only deletes one range, before the leader has chosen its form. A write in a write group does not count,
+    /// because the writes of a group share one entry.
     LoneRangeDelete,
     /// Such a transaction, which `range_deletes` has turned into a routine.
     RangeDelete,
@@ -49,10 +49,10 @@ pub struct Proposal {
     term: Term,
     recipient: Recipient,
     kind: WriteKind,
-    /// The commands that are not refused. Empty while `run` is not decoded.
+    /// The commands that are not refused. Empty while `group` is not decoded.
     commands: SmallVec<[Command; 1]>,
-    run: Option<Box<WriteRun>>,
-    /// One element for each write of a decoded run: its error if the leader has refused it.
+    group: Option<Box<WriteGroup>>,
+    /// One element for each write of a decoded write group: its error if the leader has refused it.
     refusals: Box<[Option<Error>]>,
     /// The number of interleaved reads that have arrived before this request. None of them may see its writes.
     pub earlier_reads: u64,
@@ -68,7 +68,7 @@ impl Proposal {
             recipient,
             kind: WriteKind::List,
             commands,
-            run: None,
+            group: None,
             refusals: Box::default(),
             earlier_reads: 0,
         }
@@ -79,19 +79,19 @@ impl Proposal {
     #[inline]
     pub fn undivided(term: Term, recipient: Recipient, write: Request) -> Proposal {
         let refusals = Box::default();
-        let Request::Run(run) = write else {
+        let Request::WriteGroup(group) = write else {
             let kind =
                 if write.describe().is_lone_range_delete() { WriteKind::LoneRangeDelete } else { WriteKind::Single };
             let commands = SmallVec::from_buf([Command::from_write(write)]);
-            return Proposal { term, recipient, kind, commands, run: None, refusals, earlier_reads: 0 };
+            return Proposal { term, recipient, kind, commands, group: None, refusals, earlier_reads: 0 };
         };
-        let changes_leases = run.grants_lease() || run.revokes_lease();
+        let changes_leases = group.grants_lease() || group.revokes_lease();
         let mut proposal = Proposal {
             term,
             recipient,
-            kind: WriteKind::Run,
+            kind: WriteKind::WriteGroup,
             commands: SmallVec::new(),
-            run: Some(run),
+            group: Some(group),
             refusals,
             earlier_reads: 0,
         };
@@ -109,7 +109,7 @@ impl Proposal {
             recipient,
             kind: WriteKind::Scripts,
             commands,
-            run: None,
+            group: None,
             refusals: Box::default(),
             earlier_reads: 0,
         }
@@ -123,20 +123,20 @@ impl Proposal {
         self.recipient
     }
 
-    /// The run, while its bytes can be copied into the entry.
-    fn encoded_run(&self) -> Option<&WriteRun> {
-        self.run.as_deref().filter(|_| self.commands.is_empty())
+    /// The write group, while its bytes can be copied into the entry.
+    fn encoded_group(&self) -> Option<&WriteGroup> {
+        self.group.as_deref().filter(|_| self.commands.is_empty())
     }
 
-    /// Decodes a run, so that [`Proposal::commands`] returns its commands.
+    /// Decodes a write group, so that [`Proposal::commands`] returns its commands.
     pub fn decode(&mut self) {
-        if let Some(run) = self.encoded_run() {
-            self.commands = SmallVec::from_vec(run.commands());
+        if let Some(group) = self.encoded_group() {
+            self.commands = SmallVec::from_vec(group.commands());
             self.refusals = vec![None; self.commands.len()].into();
         }
     }
 
-    /// Empty for a run that is not decoded. The checks of leases and copies may skip such a run, because it grants and
+    /// Empty for a write group that is not decoded. The checks of leases and copies may skip such a group, because it grants and
     /// revokes no lease, and copies no value.
     pub fn commands(&self) -> &[Command] {
         &self.commands
@@ -167,23 +167,23 @@ impl Proposal {
 
     /// The lowest version of an envelope with these writes.
     pub fn version(&self) -> u32 {
-        match self.encoded_run() {
-            Some(run) => run.version(),
+        match self.encoded_group() {
+            Some(group) => group.version(),
             None => self.commands.iter().map(Command::version).fold(ENVELOPE_VERSION, u32::max),
         }
     }
 
     /// Whether each write has a number in a session, and so takes effect once however often it is sent.
     pub fn is_numbered(&self) -> bool {
-        match self.encoded_run() {
-            Some(run) => run.is_numbered(),
+        match self.encoded_group() {
+            Some(group) => group.is_numbered(),
             None => self.commands.iter().all(|command| command.session != 0),
         }
     }
 
     pub fn cost_bytes(&self) -> usize {
-        match self.encoded_run() {
-            Some(run) => run.cost_bytes(),
+        match self.encoded_group() {
+            Some(group) => group.cost_bytes(),
             None => self.commands.iter().map(Command::cost_bytes).sum(),
         }
     }
@@ -191,8 +191,8 @@ impl Proposal {
     /// The most keys that the commands may touch. It counts against an entry's limit on keys.
     fn keys_max(&self) -> usize {
         let keys_max = |command: &Command| if mutant(Guard::EntryKeysBounded) { 1 } else { command.keys_max() };
-        match self.encoded_run() {
-            Some(run) => run.keys_max(),
+        match self.encoded_group() {
+            Some(group) => group.keys_max(),
             None => self.commands.iter().map(keys_max).sum(),
         }
     }
@@ -203,15 +203,15 @@ impl Proposal {
     }
 
     fn encoded_bytes_max(&self) -> usize {
-        match self.encoded_run() {
-            Some(run) => run.encoded().len(),
+        match self.encoded_group() {
+            Some(group) => group.encoded().len(),
             None => self.commands.iter().map(encoded_bytes_max).sum(),
         }
     }
 
     fn append_to(&self, data: &mut Vec<u8>) {
-        match self.encoded_run() {
-            Some(run) => data.extend_from_slice(run.encoded()),
+        match self.encoded_group() {
+            Some(group) => data.extend_from_slice(group.encoded()),
             None => self.commands.iter().for_each(|command| append_command(command, data)),
         }
     }
@@ -221,14 +221,14 @@ impl Proposal {
         self.commands.iter().any(|command| command.grants() > 0)
     }
 
-    /// Lets `refusal_of` check the writes. It gets each write of a run alone, in order, and any other request as a
+    /// Lets `refusal_of` check the writes. It gets each write of a write group alone, in order, and any other request as a
     /// whole.
     ///
-    /// Returns the refusal if no write is left. If a run keeps some writes, the refused writes get their errors later,
-    /// in the answer to the run.
+    /// Returns the refusal if no write is left. If a group keeps some writes, the refused writes get their errors later,
+    /// in the answer to the group.
     pub fn judge(&mut self, mut refusal_of: impl FnMut(&[Command]) -> Option<Error>) -> Option<Error> {
         self.decode();
-        if self.run.as_ref().is_none_or(|run| run.admission != RunAdmission::EachWrite) {
+        if self.group.as_ref().is_none_or(|group| group.admission != GroupAdmission::EachWrite) {
             return refusal_of(&self.commands);
         }
         // The writes that an earlier check has refused have no command any more.
@@ -245,7 +245,7 @@ impl Proposal {
     /// on.
     #[inline]
     pub fn into_pending(self, proposed: Proposed, position: usize, deadline: Moment) -> PendingWrite {
-        let length = self.encoded_run().map_or(self.commands.len(), WriteRun::len);
+        let length = self.encoded_group().map_or(self.commands.len(), WriteGroup::len);
         let Proposed { index, term } = proposed;
         let mut revoked_leases = Vec::new();
         for (position, command) in self.commands.iter().enumerate() {
@@ -281,7 +281,7 @@ impl Proposal {
             WriteKind::List => {
                 Request::Writes(self.commands.into_iter().flat_map(|command| command.operations).collect())
             }
-            WriteKind::Run => Request::Run(self.run.expect("a run keeps its bytes")),
+            WriteKind::WriteGroup => Request::WriteGroup(self.group.expect("a group keeps its bytes")),
         }
     }
 }
@@ -315,7 +315,7 @@ pub fn fitting_into_entry(proposals: &[Proposal]) -> usize {
         let callers = if proposal.recipient.caller().is_anonymous() { 0 } else { 3 };
         let own_bytes = proposal.cost_bytes();
         // A retry finds its first attempt only if that write is alone in its entry: see `retries`.
-        let stands_alone = own_bytes >= LARGE_WRITE_BYTES_MIN && proposal.run.is_none() && proposal.is_numbered();
+        let stands_alone = own_bytes >= LARGE_WRITE_BYTES_MIN && proposal.group.is_none() && proposal.is_numbered();
         bytes += own_bytes + callers * CALLER_BYTES_MAX;
         keys += proposal.keys_max() + callers;
         !stands_alone && bytes <= lowered!(BATCH_BYTES_MAX) && keys <= ENVELOPE_OPERATIONS_MAX

@@ -6,7 +6,7 @@
 //! | consecutive lines | are sent as | if a node refuses |
 //! |---|---|---|
 //! | `PUT`, `DELETE` | one list of writes, which takes effect as a whole or not at all | the list is sent again |
-//! | writes of other kinds, and a few `PUT` or `DELETE` among them | one run of writes, which a node accepts as a whole or not at all | the run is sent again: see [`ScriptWriter`] |
+//! | writes of other kinds, and a few `PUT` or `DELETE` among them | one write group, which a node accepts as a whole or not at all | the group is sent again: see [`ScriptWriter`] |
 //! | reads | single reads, without waiting | the refused read and all later ones are sent again |
 //! | all others | single requests | as at the prompt |
 //!

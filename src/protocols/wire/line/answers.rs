@@ -100,7 +100,7 @@ fn write_outcome(outcome: &Outcome, out: &mut BytesMut) {
         | OutcomeView::Script(_)
         | OutcomeView::Hashed(_)
         | OutcomeView::Routine(_)
-        | OutcomeView::Run(_)
+        | OutcomeView::WriteGroup(_)
         | OutcomeView::Members(_) => out.put_slice(b"OK\n"),
         OutcomeView::ChangeRefused(refused) => write_line(out, "ERR ", &refused.error.to_string()),
     }

@@ -17,7 +17,7 @@
 //! | `Resp`, in the crate `redis` | the commands of Redis |
 //!
 //! **Simple requests.** [`Protocol::simple`] finds the most frequent requests without an allocation. The connection joins
-//! such writes into runs, and answers such reads straight into its output. [`Protocol::next`] gets only the other requests.
+//! such writes into groups, and answers such reads straight into its output. [`Protocol::next`] gets only the other requests.
 //!
 //! **Answers in parts.** A listing on a line may be longer than any buffer. Such an answer comes in parts: after each
 //! part, [`Protocol::answer`] returns the request for the next one. The connection sends this request only after the

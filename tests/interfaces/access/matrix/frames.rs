@@ -13,8 +13,8 @@ use raftkv::base::past::PastQuery;
 use raftkv::base::redis::{Cursor, Resume, ScriptCall};
 use raftkv::base::routine::ListPart;
 use raftkv::base::{
-    Attribute, Expiry, Instruction, LeaseId, LogIndex, Operation, Revision, RoutineCondition, RunAdmission, SessionId,
-    WriteRun,
+    Attribute, Expiry, GroupAdmission, Instruction, LeaseId, LogIndex, Operation, Revision, RoutineCondition,
+    SessionId, WriteGroup,
 };
 
 use super::{Attempt, Case, Verdict, assert_covered, run};
@@ -45,8 +45,8 @@ fn scan() -> Box<Scan> {
 }
 
 fn requests(Known { lease, session, revision, leader }: Known) -> Rows {
-    let mut write_run = WriteRun::new(RunAdmission::AllOrNone);
-    [put("a", "1"), put("b", "1")].into_iter().for_each(|write| write_run.push(write).unwrap());
+    let mut write_group = WriteGroup::new(GroupAdmission::AllOrNone);
+    [put("a", "1"), put("b", "1")].into_iter().for_each(|write| write_group.push(write).unwrap());
     let script =
         ScriptCall { commands: vec![vec!["eval".into(), "return 1".into(), "0".into()]], ..ScriptCall::default() };
     let mut poll = WatchPoll::default();
@@ -96,7 +96,7 @@ fn requests(Known { lease, session, revision, leader }: Known) -> Rows {
         ("read:p/", Request::Changes(Box::new(poll))),
         ("write:a", put("a", "1")),
         ("write:a write:b", Request::Writes(vec![Operation::Put { key: A, value: ONE }, Operation::Delete { key: B }])),
-        ("write:a write:b", Request::Run(Box::new(write_run))),
+        ("write:a write:b", Request::WriteGroup(Box::new(write_group))),
         ("write:a", put("a", "1").numbered(Some(WriteId { session, number: 1, confirmed: 0 }))),
         ("login", Request::Lease(LeaseCommand::Grant { ttl: Duration::from_secs(600) })),
         ("lease", Request::Lease(LeaseCommand::Keep(lease))),

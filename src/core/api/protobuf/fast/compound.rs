@@ -1,6 +1,6 @@
 //! Compound writes: a put or a delete in a session, and a small transaction of puts and deletes.
 //!
-//! Like a simple write, a compound write goes from the input into its run without an allocation. The rules of `fast/mod.rs` hold
+//! Like a simple write, a compound write goes from the input into its write group without an allocation. The rules of `fast/mod.rs` hold
 //! here too: the same bytes as prost, and `None` for every other form.
 
 use bytes::Bytes;

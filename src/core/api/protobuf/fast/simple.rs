@@ -98,7 +98,7 @@ pub fn command(mut message: Reader<'_>) -> Option<SimpleWrite<'_>> {
     message.end().map(|()| write)
 }
 
-/// A valid write that a run takes without an allocation. Its figures equal those of its [`Command`](crate::Command).
+/// A valid write that a write group takes without an allocation. Its figures equal those of its [`Command`](crate::Command).
 pub trait BorrowedWrite {
     fn cost_bytes(&self) -> usize;
     fn keys_max(&self) -> usize;

@@ -9,7 +9,7 @@ use crate::protobuf::envelope::{LoggedCommand, encode_by_prost, read_usual};
 use crate::protobuf::generated::raft_message::Type;
 use crate::protobuf::{by_prost, convert, decode_envelope, fast, generated as proto};
 use crate::testing::{node, only_frame};
-use crate::{Leader, Outcome, ReadBy, Reply, SimpleAction, SimpleRequest, WriteRun, testing};
+use crate::{Leader, Outcome, ReadBy, Reply, SimpleAction, SimpleRequest, WriteGroup, testing};
 
 const ROUNDS: u64 = 3000;
 
@@ -210,7 +210,7 @@ fn a_request_that_is_too_large_for_a_frame_is_not_written() {
 }
 
 #[test]
-fn a_compound_write_makes_the_same_run_as_the_request_that_prost_finds() {
+fn a_compound_write_makes_the_same_group_as_the_request_that_prost_finds() {
     let mut read = 0;
     for seed in 0..4 * ROUNDS {
         let random = &mut Random::new(seed);
@@ -230,11 +230,11 @@ fn a_compound_write_makes_the_same_run_as_the_request_that_prost_finds() {
         let Some(found) = compound::compound_request(&input) else { continue };
         let asked = decode_request(bytes.clone().into()).unwrap();
         assert_eq!((found.id, found.if_not_leading, found.input_bytes), (asked.id, asked.if_not_leading, input.len()));
-        let (mut quick, mut general) = (WriteRun::default(), WriteRun::default());
+        let (mut quick, mut general) = (WriteGroup::default(), WriteGroup::default());
         assert!(quick.push_simple(&found.write));
         general.push(asked.request.unwrap()).unwrap();
         assert_eq!(quick, general, "seed {seed}");
-        assert_eq!(WriteRun::decode(&quick.encoded().to_vec().into(), quick.admission), Some(general), "seed {seed}");
+        assert_eq!(WriteGroup::decode(&quick.encoded().to_vec().into(), quick.admission), Some(general), "seed {seed}");
         read += 1;
     }
     assert!(read > ROUNDS / 4, "{read}");

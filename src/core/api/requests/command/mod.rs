@@ -118,7 +118,7 @@ pub enum CommandKind {
     Expire,
     Routine(Arc<Routine>),
     /// Names the caller of the following commands of this envelope. The commands before the first one are anonymous. It has no
-    /// result. So a run keeps the bytes that its client has sent, and can't name a caller.
+    /// result. So a write group keeps the bytes that its client has sent, and can't name a caller.
     Caller(Caller),
 }
 

@@ -17,9 +17,9 @@ const KEY_COST_BYTES: usize = 256;
 const PAST_GET_COST_BYTES: usize = 4096;
 /// The work for one page of a scan.
 pub const SCAN_COST_BYTES: usize = TURN_CLIENT_BYTES_MAX / TURN_SCANS_MAX;
-/// A *run* joins several small writes into one request. The estimate assumes at most this many keys for each write of a
-/// run. A run knows only an upper bound for the number of its keys. That bound is far too high for most ranges.
-const RUN_KEYS_PER_WRITE_MAX: usize = 16;
+/// A *write group* joins several small writes into one request. The estimate assumes at most this many keys for each write of a
+/// group. A group knows only an upper bound for the number of its keys. That bound is far too high for most ranges.
+const GROUP_KEYS_PER_WRITE_MAX: usize = 16;
 /// The number of copied bytes that count as one byte of cost. A *routine* is the atomic program for a command of Redis
 /// or etcd, and may copy values within the store. The copies get a discount, because a routine knows only an upper
 /// bound for their size. The leader limits the copied bytes that it proposes at once. With this ratio, the smallest
@@ -52,7 +52,9 @@ impl Demand {
             Handling::ChangeMembers | Handling::ListMembers | Handling::LocalRead | Handling::AboutNode => return None,
         };
         let work_bytes = match description.subject {
-            Subject::Run(run) => KEY_COST_BYTES * run.keys_max().clamp(run.len(), RUN_KEYS_PER_WRITE_MAX * run.len()),
+            Subject::WriteGroup(group) => {
+                KEY_COST_BYTES * group.keys_max().clamp(group.len(), GROUP_KEYS_PER_WRITE_MAX * group.len())
+            }
             Subject::List { limit: 0, .. } => SCAN_COST_BYTES,
             _ if description.gets_past_value => PAST_GET_COST_BYTES,
             _ if description.scans() => SCAN_COST_BYTES,

@@ -67,7 +67,7 @@ impl Slot {
     /// 0 unless the slot has a write in flight.
     pub(super) fn written_value_bytes_max(&self) -> usize {
         let RequestState::Dispatched { bytes, .. } = self.state else { return 0 };
-        if self.run_writes > 0 { bytes.writing_bytes.min(SIMPLE_BYTES_MAX) } else { bytes.writing_bytes }
+        if self.group_writes > 0 { bytes.writing_bytes.min(SIMPLE_BYTES_MAX) } else { bytes.writing_bytes }
     }
 }
 

@@ -17,7 +17,7 @@ use raftkv_interthread::memory_shares::SMALL_ANSWER_BYTES;
 use raftkv_wire::protocol::{AnswerLength, AnswerRemainder, Protocol};
 
 use super::deferred_read::AnswerFate;
-use super::{RequestKind, RequestState, run_slots};
+use super::{RequestKind, RequestState, group_slots};
 use crate::{Admission, MemoryPressure, RequestQueue};
 
 /// Don't change this name: the log filters of users rely on it.
@@ -116,9 +116,9 @@ impl RequestQueue {
                 RequestState::Answered { reply, cost_bytes } => {
                     self.held_bytes -= *cost_bytes;
                     self.held_answer_bytes -= *cost_bytes;
-                    let rest = match slot.run_writes {
+                    let rest = match slot.group_writes {
                         0 => protocol.answer(reply, &mut self.output),
-                        writes => run_slots::answer_each(writes, reply, protocol, &mut self.output),
+                        writes => group_slots::answer_each(writes, reply, protocol, &mut self.output),
                     };
                     match rest {
                         AnswerRemainder::Nothing => {}
@@ -160,7 +160,7 @@ impl RequestQueue {
                     }
                 }
             }
-            self.requests -= slot.run_writes.max(1) as usize;
+            self.requests -= slot.group_writes.max(1) as usize;
             self.slots.pop_front();
             self.first_sequence += 1;
             self.next_to_dispatch = self.next_to_dispatch.saturating_sub(1);

@@ -119,7 +119,7 @@ impl RequestQueue {
             sequence: self.first_sequence + self.next_to_dispatch as u64,
             request,
             if_not_leading,
-            requests: slot.run_writes.max(1),
+            requests: slot.group_writes.max(1),
             admitted: slot.admitted,
             may_read_locally,
             is_interleaved: false,

@@ -3,7 +3,7 @@
 //!
 //! Each request has an entry in a queue, its *slot*. The queue *dispatches* the requests in the order of their slots:
 //! it releases them to the dispatcher, which routes them towards consensus. Answers arrive in any order, and leave in
-//! the order of the slots. Consecutive small writes share one slot as a *run*.
+//! the order of the slots. Consecutive small writes share one slot as a *write group*.
 //!
 //! ```text
 //! a slot:  Waiting --order allows--> Dispatched --answer--> Answered --oldest, output has space--> encoded, removed
@@ -22,15 +22,15 @@
 //! | `script_pipelines` | sends consecutive scripts as one request |
 //! | `answers` | stores the answers, and encodes them in order |
 //! | `deferred_read` | lets a read wait for the memory for its answer |
-//! | `run_slots` | gives consecutive writes one slot |
+//! | `group_slots` | gives consecutive writes one slot |
 
 mod accounting;
 mod answers;
 pub(crate) mod deferred_read;
 mod dispatching;
+mod group_slots;
 mod interleaving;
 mod ordering;
-mod run_slots;
 mod script_pipelines;
 
 use std::collections::VecDeque;
@@ -59,7 +59,7 @@ pub struct PendingRequest {
     pub sequence: u64,
     pub request: Request,
     pub if_not_leading: IfNotLeading,
-    /// The number of client requests in `request`. The number is 1, except for a run or a script pipeline.
+    /// The number of client requests in `request`. The number is 1, except for a write group or a script pipeline.
     pub requests: u32,
     /// [`Admission`] counts `request` as this many requests in progress.
     pub admitted: u16,
@@ -120,8 +120,8 @@ struct Slot {
     /// Whether the request is dispatched and its answer comes in parts. Such a request counts as one read in flight
     /// until its last part is encoded.
     has_parts_in_flight: bool,
-    /// The number of writes in this slot's run. The number is 0 if the slot contains an ordinary request.
-    run_writes: u32,
+    /// The number of writes in this slot's write group. The number is 0 if the slot contains an ordinary request.
+    group_writes: u32,
     /// The number of requests that `Admission` counts for this slot.
     admitted: u16,
 }
@@ -131,7 +131,7 @@ struct Slot {
 pub struct RequestQueue {
     limits: Arc<NetLimits>,
     slots: VecDeque<Slot>,
-    /// The number of the client's requests in `slots`. Each write of a run counts.
+    /// The number of the client's requests in `slots`. Each write of a write group counts.
     requests: usize,
     /// The limit for `requests`. The limit is normally `depth_max`. It is 0 while a login is open, because no request
     /// may be decoded behind a login. So one comparison checks both the depth and the open login.
@@ -333,7 +333,7 @@ impl RequestQueue {
     }
 
     fn push(&mut self, state: RequestState, length: AnswerLength, admitted: u16) {
-        self.slots.push_back(Slot { state, length, has_parts_in_flight: false, run_writes: 0, admitted });
+        self.slots.push_back(Slot { state, length, has_parts_in_flight: false, group_writes: 0, admitted });
         self.requests += 1;
     }
 

@@ -79,7 +79,7 @@ impl RequestsInFlight {
     #[inline(always)]
     pub fn admits_write(&self, write: &Request) -> bool {
         let may_follow_writes = || match write {
-            Request::Run(_) => self.last_write == WriteOrder::Ordinary,
+            Request::WriteGroup(_) => self.last_write == WriteOrder::Ordinary,
             _ => WriteOrder::from_request(write).may_follow(self.last_write),
         };
         self.reads == 0 && (self.writes == 0 || may_follow_writes())

@@ -73,8 +73,8 @@ impl RequestQueue {
     #[inline(never)]
     pub(super) fn answer_later_scripts(&mut self, first: usize, reply: &mut Reply, admission: &mut Admission) {
         let sent = std::mem::take(&mut self.scripts.in_flight);
-        let results = match std::mem::replace(&mut reply.result, Ok(Outcome::Run(Vec::new()))) {
-            Ok(Outcome::Run(results)) if (1..=sent).contains(&results.len()) => results,
+        let results = match std::mem::replace(&mut reply.result, Ok(Outcome::WriteGroup(Vec::new()))) {
+            Ok(Outcome::WriteGroup(results)) if (1..=sent).contains(&results.len()) => results,
             Ok(_) => vec![Err(Error::unexpected_answer()); sent],
             Err(error) => vec![Err(error); sent],
         };

@@ -1,8 +1,8 @@
 //! Tests of request pipelines without a socket: the order of answers, pages of listings, the end of a connection,
 //! and refused requests.
 
-mod runs;
 mod shared_commits;
+mod write_groups;
 
 use std::sync::Arc;
 
@@ -93,7 +93,7 @@ impl Talk {
             Request::Trace(_) => "trace".into(),
             Request::Report => "report".into(),
             Request::ChangeMembers { .. } | Request::Members | Request::Transfer { .. } => "members".into(),
-            Request::Run(run) => format!("run of {}", run.len()),
+            Request::WriteGroup(group) => format!("run of {}", group.len()),
             other => format!("{other:?}"),
         };
         self.pending.iter().map(name).collect()

@@ -38,15 +38,15 @@ impl Talk {
     }
 }
 
-/// The answer to a put, whether or not it has travelled as a run.
+/// The answer to a put, whether or not it has travelled as a write group.
 fn answer_put(talk: &mut Talk, index: usize) {
-    let is_run = matches!(talk.pending[index].request, Request::Run(_));
-    let reply = if is_run { results([put_done().result]) } else { put_done() };
+    let is_group = matches!(talk.pending[index].request, Request::WriteGroup(_));
+    let reply = if is_group { results([put_done().result]) } else { put_done() };
     talk.answer(index, reply);
 }
 
 fn results(results: impl IntoIterator<Item = Result<Outcome, Error>>) -> Reply {
-    Reply { result: Ok(Outcome::Run(results.into_iter().collect())), leader: None }
+    Reply { result: Ok(Outcome::WriteGroup(results.into_iter().collect())), leader: None }
 }
 
 #[test]

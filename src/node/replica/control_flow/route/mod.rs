@@ -96,7 +96,7 @@ impl<'a> Route<'a> {
             RequestView::Lease(&LeaseCommand::Keep(id)) => Route::KeepAlive(id),
             RequestView::Write(_)
             | RequestView::Writes(_)
-            | RequestView::Run(_)
+            | RequestView::WriteGroup(_)
             | RequestView::Transaction(_)
             | RequestView::Lease(_)
             | RequestView::OpenSession

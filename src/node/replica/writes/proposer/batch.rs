@@ -27,7 +27,7 @@ impl WriteBatch<'_> {
         WriteBatch { proposer, len }
     }
 
-    /// The commands of all writes. This method decodes each *run*: consecutive small writes that travel as one encoded request.
+    /// The commands of all writes. This method decodes each *write group*: consecutive small writes that travel as one encoded request.
     pub fn decode_commands(&mut self) -> impl Iterator<Item = &Command> + Clone {
         self.proposer.queue[..self.len].iter_mut().for_each(Proposal::decode);
         self.commands_outside_runs()

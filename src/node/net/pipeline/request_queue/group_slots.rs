@@ -1,11 +1,11 @@
 //! Lets consecutive small writes of a connection share one *slot*, an entry in the connection's request queue. Such
-//! writes form a *run*, which goes through consensus as one request.
+//! writes form a *write group*, which goes through consensus as one request.
 //!
-//! The module `dispatcher::runs` joins the writes, and splits their answer. This file updates the queue's counts of
-//! requests and memory. The run in the last slot is the *open run*. Writes can join the open run until the queue
-//! dispatches it. The queue never delays a run to wait for further writes.
+//! The module `dispatcher::write_groups` joins the writes, and splits their answer. This file updates the queue's counts of
+//! requests and memory. The group in the last slot is the *open group*. Writes can join the open group until the queue
+//! dispatches it. The queue never delays a group to wait for further writes.
 //!
-//! Each write of a run counts against the connection's limit on requests, and normally against the node's limit too.
+//! Each write of a group counts against the connection's limit on requests, and normally against the node's limit too.
 //! Redis's clients ([`Pacing::Strict`]) retry nothing, so their bulk loads must not get `busy`. For these clients, the
 //! node's limit counts [`RESP_MERGED_SETS_MAX`] writes as one request.
 //!
@@ -13,18 +13,18 @@
 
 use bytes::BytesMut;
 use raftkv_api::protobuf::BorrowedWrite;
-use raftkv_api::{IfNotLeading, Operation, Reply, Request, WriteRun};
+use raftkv_api::{IfNotLeading, Operation, Reply, Request, WriteGroup};
 use raftkv_base::{Step, lowered};
 use raftkv_wire::protocol::{AnswerLength, AnswerRemainder, Protocol};
 
 use super::{Pacing, RequestState, Slot};
-use crate::dispatcher::runs;
-use crate::dispatcher::runs::Joined;
+use crate::dispatcher::write_groups;
+use crate::dispatcher::write_groups::Joined;
 use crate::limits::RESP_MERGED_SETS_MAX;
 use crate::{Admission, RequestQueue};
 
 impl RequestQueue {
-    /// Adds a write to the open run, or begins a new run. The write still borrows its bytes from the input buffer. The
+    /// Adds a write to the open write group, or begins a new group. The write still borrows its bytes from the input buffer. The
     /// caller must have checked [`Admission::has_capacity`]. `writes_ahead` estimates how many such writes follow.
     #[inline]
     pub fn join_simple(
@@ -34,11 +34,11 @@ impl RequestQueue {
         admission: &mut Admission,
         writes_ahead: impl Fn() -> usize,
     ) {
-        let joined = runs::join_simple(self.open_run(if_not_leading), write, writes_ahead);
+        let joined = write_groups::join_simple(self.open_group(if_not_leading), write, writes_ahead);
         self.count_joined(joined, if_not_leading, admission);
     }
 
-    /// Like [`RequestQueue::join_simple`], for a decoded request. If the request can't be part of a run, this method
+    /// Like [`RequestQueue::join_simple`], for a decoded request. If the request can't be part of a write group, this method
     /// returns the request in `Err`.
     #[inline(always)]
     pub fn join(
@@ -47,15 +47,15 @@ impl RequestQueue {
         if_not_leading: IfNotLeading,
         admission: &mut Admission,
     ) -> Result<(), Request> {
-        let joined = runs::join(self.open_run(if_not_leading), write)?;
+        let joined = write_groups::join(self.open_group(if_not_leading), write)?;
         self.count_joined(joined, if_not_leading, admission);
         Ok(())
     }
 
-    /// Whether `request` is exempt from the node's limit on requests. In a run of a Redis client, the limit counts
+    /// Whether `request` is exempt from the node's limit on requests. In a write group of a Redis client, the limit counts
     /// [`RESP_MERGED_SETS_MAX`] puts as one request. This method applies the same rule to consecutive waiting puts
-    /// outside a run. A large put can't join a run. While a member of the cluster is too old for runs, no put can join
-    /// a run.
+    /// outside a group. A large put can't join a group. While a member of the cluster is too old for groups, no put can join
+    /// a group.
     pub(super) fn shares_admission_with_last_put(&mut self, request: &Request) -> bool {
         let is_put = |request: &Request| matches!(request, Request::Write(Operation::Put { .. }));
         if self.pacing == Pacing::Eager || !is_put(request) {
@@ -68,60 +68,60 @@ impl RequestQueue {
         is_exempt
     }
 
-    /// Frees the unused memory of the run in the last slot. The run may have reserved memory for more writes than it
+    /// Frees the unused memory of the write group in the last slot. The group may have reserved memory for more writes than it
     /// got.
-    pub fn fit_last_run(&mut self) {
-        if let Some(Slot { state: RequestState::Waiting { request: Request::Run(run), .. }, .. }) =
+    pub fn fit_last_group(&mut self) {
+        if let Some(Slot { state: RequestState::Waiting { request: Request::WriteGroup(group), .. }, .. }) =
             self.slots.back_mut()
         {
-            run.release_unused();
+            group.release_unused();
         }
     }
 
-    /// Returns the run in the last slot, if a further write may join it. The run must not be dispatched yet, and its
+    /// Returns the write group in the last slot, if a further write may join it. The group must not be dispatched yet, and its
     /// `if_not_leading` must equal `mode`.
     #[inline(always)]
-    fn open_run(&mut self, mode: IfNotLeading) -> Option<&mut WriteRun> {
-        let Slot { state, run_writes: 1.., .. } = self.slots.back_mut()? else { return None };
-        let RequestState::Waiting { request: Request::Run(run), if_not_leading } = state else { return None };
-        (*if_not_leading == mode).then_some(run)
+    fn open_group(&mut self, mode: IfNotLeading) -> Option<&mut WriteGroup> {
+        let Slot { state, group_writes: 1.., .. } = self.slots.back_mut()? else { return None };
+        let RequestState::Waiting { request: Request::WriteGroup(group), if_not_leading } = state else { return None };
+        (*if_not_leading == mode).then_some(group)
     }
 
-    /// Counts a write that has joined the open run, or gives a new run its slot.
+    /// Counts a write that has joined the open write group, or gives a new group its slot.
     #[inline(always)]
-    fn count_joined(&mut self, run: Joined, if_not_leading: IfNotLeading, admission: &mut Admission) {
-        match run {
+    fn count_joined(&mut self, group: Joined, if_not_leading: IfNotLeading, admission: &mut Admission) {
+        match group {
             Joined::Open { added_bytes } => self.held_bytes += added_bytes,
-            Joined::New(run) => return self.push_run(run, if_not_leading, admission),
+            Joined::New(group) => return self.push_group(group, if_not_leading, admission),
         }
-        let Slot { run_writes, admitted, .. } = self.slots.back_mut().expect("the open run has the last slot");
+        let Slot { group_writes, admitted, .. } = self.slots.back_mut().expect("the open run has the last slot");
         self.requests += 1;
-        if self.pacing == Pacing::Eager || (*run_writes as usize).is_multiple_of(lowered!(RESP_MERGED_SETS_MAX)) {
+        if self.pacing == Pacing::Eager || (*group_writes as usize).is_multiple_of(lowered!(RESP_MERGED_SETS_MAX)) {
             admission.take();
             *admitted += 1;
         }
-        *run_writes += 1;
+        *group_writes += 1;
     }
 
-    fn push_run(&mut self, run: Box<WriteRun>, if_not_leading: IfNotLeading, admission: &mut Admission) {
+    fn push_group(&mut self, group: Box<WriteGroup>, if_not_leading: IfNotLeading, admission: &mut Admission) {
         admission.take();
-        Step::Decoded.pass(format_args!("a run that begins with {} bytes", run.cost_bytes()));
-        self.fit_last_run();
-        let request = Request::Run(run);
+        Step::Decoded.pass(format_args!("a run that begins with {} bytes", group.cost_bytes()));
+        self.fit_last_group();
+        let request = Request::WriteGroup(group);
         self.held_bytes += request.describe().memory_bytes();
         let state = RequestState::Waiting { request, if_not_leading };
         self.slots.push_back(Slot {
             state,
             length: AnswerLength::Whole,
             has_parts_in_flight: false,
-            run_writes: 1,
+            group_writes: 1,
             admitted: 1,
         });
         self.requests += 1;
     }
 }
 
-/// Encodes one answer for each of the `writes` of a run. If the run has failed as a whole, each write gets that error.
+/// Encodes one answer for each of the `writes` of a write group. If the group has failed as a whole, each write gets that error.
 /// Takes the results out of `reply`.
 pub(super) fn answer_each(
     writes: u32,
@@ -129,7 +129,7 @@ pub(super) fn answer_each(
     protocol: &mut dyn Protocol,
     out: &mut BytesMut,
 ) -> AnswerRemainder {
-    let mut results = runs::split(&mut reply.result, writes as usize).unwrap_or_default().into_iter();
+    let mut results = write_groups::split(&mut reply.result, writes as usize).unwrap_or_default().into_iter();
     for _ in 0..writes {
         if let Some(result) = results.next() {
             reply.result = result;

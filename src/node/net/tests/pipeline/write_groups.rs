@@ -1,21 +1,21 @@
-//! Consecutive writes travel as a run, and the client notices nothing of it.
+//! Consecutive writes travel as a write group, and the client notices nothing of it.
 
-use raftkv_api::{Action, Error, ErrorCode, RUN_WRITES_MAX, Transaction, WriteId};
+use raftkv_api::{Action, Error, ErrorCode, GROUP_WRITES_MAX, Transaction, WriteId};
 use raftkv_base::SessionId;
-use raftkv_base::limits::RUNS_LEVEL;
+use raftkv_base::limits::WRITE_GROUPS_LEVEL;
 
 use super::*;
 
 /// A pipeline in lines, after its first line.
 fn joining(limits: NetLimits) -> Talk {
     let mut talk = talk_within(limits);
-    talk.pipeline.set_feature_level(RUNS_LEVEL);
+    talk.pipeline.set_feature_level(WRITE_GROUPS_LEVEL);
     assert_eq!(talk.says("PING\n").hears(), "PONG\n");
     talk
 }
 
 fn results(results: Vec<Result<Outcome, Error>>) -> Reply {
-    Reply { result: Ok(Outcome::Run(results)), leader: None }
+    Reply { result: Ok(Outcome::WriteGroup(results)), leader: None }
 }
 
 fn puts_done(count: usize) -> Reply {
@@ -23,7 +23,7 @@ fn puts_done(count: usize) -> Reply {
 }
 
 #[test]
-fn a_run_ends_at_a_read_or_at_an_answer_of_the_protocol() {
+fn a_group_ends_at_a_read_or_at_an_answer_of_the_protocol() {
     let mut talk = joining(NetLimits::default());
     talk.says("PUT a 1\nDELETE b\nTTL 9s PUT c 1\nPING\nPUT d 1\nGET a\nPUT e 1\nPUT f 1\n");
     assert_eq!(talk.asks(), ["run of 3", "run of 1"]);
@@ -39,14 +39,14 @@ fn a_run_ends_at_a_read_or_at_an_answer_of_the_protocol() {
 }
 
 #[test]
-fn a_cluster_with_an_older_member_gets_no_run() {
+fn a_cluster_with_an_older_member_gets_no_group() {
     let mut talk = joining(NetLimits::default());
-    talk.pipeline.set_feature_level(RUNS_LEVEL - 1);
+    talk.pipeline.set_feature_level(WRITE_GROUPS_LEVEL - 1);
     assert_eq!(talk.says("PUT a 1\nPUT b 1\n").asks(), ["put a", "put b"]);
 }
 
 #[test]
-fn an_error_for_a_run_and_an_answer_of_another_length_hold_for_each_write() {
+fn an_error_for_a_group_and_an_answer_of_another_length_hold_for_each_write() {
     for (reply, start) in [
         (Reply::refused(ErrorCode::NoLeader, "none", None), "ERR no_leader"),
         (puts_done(3), "ERR outcome_unknown"),
@@ -60,7 +60,7 @@ fn an_error_for_a_run_and_an_answer_of_another_length_hold_for_each_write() {
 }
 
 #[test]
-fn each_write_of_a_run_counts_against_the_limits_on_requests() {
+fn each_write_of_a_group_counts_against_the_limits_on_requests() {
     let mut talk = joining(NetLimits { requests_max: 3, ..NetLimits::default() });
     assert_eq!(talk.says("PUT a 1\n".repeat(4)).asks(), ["run of 3"]);
     assert!(!talk.pipeline.wants_input(), "backpressure comes before a refusal");
@@ -68,17 +68,17 @@ fn each_write_of_a_run_counts_against_the_limits_on_requests() {
     assert_eq!(talk.hears(), "OK\nOK\nOK\n");
     assert_eq!(talk.asks(), ["run of 1"]);
 
-    let mut talk = joining(NetLimits { connection_requests_max: RUN_WRITES_MAX + 2, ..NetLimits::default() });
-    assert_eq!(talk.says("PUT a 1\n".repeat(RUN_WRITES_MAX + 5)).asks(), ["run of 256", "run of 2"]);
+    let mut talk = joining(NetLimits { connection_requests_max: GROUP_WRITES_MAX + 2, ..NetLimits::default() });
+    assert_eq!(talk.says("PUT a 1\n".repeat(GROUP_WRITES_MAX + 5)).asks(), ["run of 256", "run of 2"]);
     assert!(!talk.pipeline.wants_input());
-    talk.answer(0, puts_done(RUN_WRITES_MAX));
+    talk.answer(0, puts_done(GROUP_WRITES_MAX));
     assert_eq!(talk.asks(), ["run of 2", "run of 3"]);
 }
 
 #[test]
 fn many_writes_of_a_redis_client_count_as_one_request_of_the_node() {
     let mut talk = talk_within(NetLimits::default());
-    talk.pipeline.set_feature_level(RUNS_LEVEL);
+    talk.pipeline.set_feature_level(WRITE_GROUPS_LEVEL);
     talk.says("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n".repeat(129));
     assert_eq!((talk.asks(), talk.admission.requests()), (vec!["run of 129".to_string()], 3));
     assert_eq!(talk.pending[0].requests, 129, "the metrics count each write");
@@ -96,14 +96,14 @@ fn many_sets_count_as_one_request_of_the_node_also_while_the_cluster_has_an_olde
 }
 
 #[test]
-fn a_waiting_run_is_given_back_when_its_connection_closes() {
+fn a_waiting_group_is_given_back_when_its_connection_closes() {
     let mut talk = joining(NetLimits::default());
     talk.says("GET a\nPUT a 1\nPUT b 1\n").says("PUT c 1\n");
     assert_eq!((talk.admission.requests(), talk.pipeline.requests.undispatched()), (4, 3));
 }
 
 #[test]
-fn a_write_that_arrives_in_parts_joins_the_run_and_leaves_no_trace_in_the_protocol() {
+fn a_write_that_arrives_in_parts_joins_the_group_and_leaves_no_trace_in_the_protocol() {
     let set = "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n";
     for (greeting, write, ping, answers) in [
         ("PING\n", "PUT key value\n", "PING\n", "PONG\nOK\nPONG\n"),
@@ -111,7 +111,7 @@ fn a_write_that_arrives_in_parts_joins_the_run_and_leaves_no_trace_in_the_protoc
     ] {
         for cut in 1..write.len() {
             let mut talk = talk();
-            talk.pipeline.set_feature_level(RUNS_LEVEL);
+            talk.pipeline.set_feature_level(WRITE_GROUPS_LEVEL);
             talk.says(greeting).says(&write[..cut]).says([&write[cut..], ping].concat()).answer(0, puts_done(1));
             assert_eq!(talk.hears(), answers, "cut at {cut}");
         }
@@ -119,21 +119,21 @@ fn a_write_that_arrives_in_parts_joins_the_run_and_leaves_no_trace_in_the_protoc
 }
 
 #[test]
-fn simple_compound_and_other_writes_in_frames_share_a_run_in_their_order() {
+fn simple_compound_and_other_writes_in_frames_share_a_group_in_their_order() {
     let put = Request::Write(Operation::Put { key: "a".into(), value: "1".into() });
     let numbered = put.clone().numbered(Some(WriteId { session: SessionId(7), number: 2, confirmed: 1 }));
     let [deletes, adds] =
         [Action::delete("b"), Action::add("b", 1)].map(|action| Transaction::new().then(action).into());
     let writes = [put.clone(), numbered.clone(), deletes, put, adds, numbered];
     let mut input = BytesMut::new();
-    let mut expected = raftkv_api::WriteRun::default();
+    let mut expected = raftkv_api::WriteGroup::default();
     for (id, write) in (1..).zip(writes) {
         raftkv_wire::encode_request(id, &write, IfNotLeading::Forward, &mut input);
         expected.push(write).unwrap();
     }
     let mut talk = talk();
-    talk.pipeline.set_feature_level(RUNS_LEVEL);
-    assert_eq!(talk.says(input).pending[0].request, Request::Run(Box::new(expected)));
+    talk.pipeline.set_feature_level(WRITE_GROUPS_LEVEL);
+    assert_eq!(talk.says(input).pending[0].request, Request::WriteGroup(Box::new(expected)));
     talk.answer(0, puts_done(6));
     for id in 1..=6 {
         let answer = raftkv_wire::take_reply(talk.pipeline.requests.output(), &mut None);

@@ -1,16 +1,16 @@
-//! Runs of writes on their way through a leader's log.
+//! Write groups on their way through a leader's log.
 
 use std::time::Duration;
 
-use raftkv_api::{LeaseCommand, LeaseResult, RunAdmission, WriteRun};
-use raftkv_base::limits::RUNS_LEVEL;
+use raftkv_api::{GroupAdmission, LeaseCommand, LeaseResult, WriteGroup};
+use raftkv_base::limits::WRITE_GROUPS_LEVEL;
 
 use super::*;
 
-fn run(admission: RunAdmission, writes: impl IntoIterator<Item = Request>) -> Request {
-    let mut run = WriteRun::new(admission);
-    writes.into_iter().for_each(|write| run.push(write).unwrap());
-    Request::Run(Box::new(run))
+fn group(admission: GroupAdmission, writes: impl IntoIterator<Item = Request>) -> Request {
+    let mut group = WriteGroup::new(admission);
+    writes.into_iter().for_each(|write| group.push(write).unwrap());
+    Request::WriteGroup(Box::new(group))
 }
 
 fn put_of(key: &'static str, value_bytes: usize) -> Request {
@@ -23,17 +23,17 @@ fn only_result(effects: &Effects) -> Result<Outcome, ErrorCode> {
 }
 
 fn nearly_full() -> Rig {
-    let mut rig = leader_at(RUNS_LEVEL);
+    let mut rig = leader_at(WRITE_GROUPS_LEVEL);
     rig.replica = rig.replica.limited(Some(1000));
     rig.tick();
     rig
 }
 
 #[test]
-fn each_write_of_a_joined_run_is_admitted_by_itself() {
+fn each_write_of_a_joined_group_is_admitted_by_itself() {
     let mut rig = nearly_full();
-    rig.ask(run(RunAdmission::EachWrite, [put_of("a", 1), put_of("b", 2000), put_of("c", 1), put_of("d", 2000)]));
-    let Ok(Outcome::Run(results)) = only_result(&commit(&mut rig)) else { panic!("no results") };
+    rig.ask(group(GroupAdmission::EachWrite, [put_of("a", 1), put_of("b", 2000), put_of("c", 1), put_of("d", 2000)]));
+    let Ok(Outcome::WriteGroup(results)) = only_result(&commit(&mut rig)) else { panic!("no results") };
     let results: Vec<_> = results.into_iter().map(|result| result.map_err(|error| error.code)).collect();
     let done = |revision| Ok(Outcome::Put { revision: raftkv_base::Revision(revision) });
     assert_eq!(results, [done(1), Err(ErrorCode::NoSpace), done(2), Err(ErrorCode::NoSpace)]);
@@ -41,21 +41,21 @@ fn each_write_of_a_joined_run_is_admitted_by_itself() {
 }
 
 #[test]
-fn the_run_of_a_script_is_refused_as_a_whole() {
-    let effects = nearly_full().ask(run(RunAdmission::AllOrNone, [put_of("a", 1), put_of("b", 2000)]));
+fn the_group_of_a_script_is_refused_as_a_whole() {
+    let effects = nearly_full().ask(group(GroupAdmission::AllOrNone, [put_of("a", 1), put_of("b", 2000)]));
     assert!(effects.raft.persists.is_empty());
     assert_eq!(only_result(&effects), Err(ErrorCode::NoSpace));
 }
 
 #[test]
-fn a_lease_in_a_run_gets_its_id_from_the_series_of_the_cluster() {
+fn a_lease_in_a_group_gets_its_id_from_the_series_of_the_cluster() {
     let grant = || Request::Lease(LeaseCommand::Grant { ttl: Duration::from_secs(9) });
     let granted = |request| {
-        let mut rig = leader_at(RUNS_LEVEL);
+        let mut rig = leader_at(WRITE_GROUPS_LEVEL);
         rig.ask(request);
         only_result(&commit(&mut rig))
     };
     let alone = granted(grant()).unwrap();
     assert!(matches!(alone, Outcome::Lease { result: LeaseResult::Granted(id), .. } if id.0 > 1), "{alone:?}");
-    assert_eq!(granted(run(RunAdmission::EachWrite, [grant()])), Ok(Outcome::Run(vec![Ok(alone)])));
+    assert_eq!(granted(group(GroupAdmission::EachWrite, [grant()])), Ok(Outcome::WriteGroup(vec![Ok(alone)])));
 }

@@ -1,4 +1,4 @@
-//! Runs of writes and their results, in frames. `raftkv_api::run` describes runs.
+//! Write groups and their results, in frames. `raftkv_api::write_group` describes groups.
 
 use bytes::Bytes;
 use prost::Message;
@@ -6,18 +6,21 @@ use prost::Message;
 use super::fields::fields;
 use super::frame::BadFrame;
 use super::{convert, generated as proto};
-use crate::requests::run::ROUTINE_RESULT_BYTES_MAX;
-use crate::{Error, Outcome, RunAdmission, WriteRun};
+use crate::requests::write_group::ROUTINE_RESULT_BYTES_MAX;
+use crate::{Error, GroupAdmission, Outcome, WriteGroup};
 
-pub fn run_to_proto(run: &WriteRun) -> proto::Run {
+pub fn group_to_proto(group: &WriteGroup) -> proto::Run {
     proto::Run {
-        commands: Bytes::copy_from_slice(run.encoded()),
-        all_or_none: run.admission == RunAdmission::AllOrNone,
+        commands: Bytes::copy_from_slice(group.encoded()),
+        all_or_none: group.admission == GroupAdmission::AllOrNone,
     }
 }
 
-pub fn run_from_proto(run: &proto::Run) -> Option<WriteRun> {
-    WriteRun::decode(&run.commands, if run.all_or_none { RunAdmission::AllOrNone } else { RunAdmission::EachWrite })
+pub fn group_from_proto(group: &proto::Run) -> Option<WriteGroup> {
+    WriteGroup::decode(
+        &group.commands,
+        if group.all_or_none { GroupAdmission::AllOrNone } else { GroupAdmission::EachWrite },
+    )
 }
 
 pub fn results_to_proto(results: &[Result<Outcome, Error>]) -> proto::RunDone {
@@ -53,11 +56,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_result_can_hold_no_run_and_no_listing() {
+    fn a_result_can_hold_no_group_and_no_listing() {
         let decoded = |outcome| results_from_proto(results_to_proto(&[Ok(outcome)]));
         let revision = Revision(1);
         assert_eq!(decoded(Outcome::Put { revision }), Ok(vec![Ok(Outcome::Put { revision })]));
-        assert!(decoded(Outcome::Run(Vec::new())).is_err());
+        assert!(decoded(Outcome::WriteGroup(Vec::new())).is_err());
         assert!(decoded(Outcome::Keys { revision, keys: Vec::new(), more: false }).is_err());
     }
 }

@@ -1,14 +1,14 @@
-//! A run: consecutive writes of one connection, in the encoding of the log.
+//! A write group: consecutive writes of one connection, in the encoding of the log.
 //!
-//! A run travels as one request, so each layer pays for it once. The leader copies its bytes into one log entry, and
+//! A group travels as one request, so each layer pays for it once. The leader copies its bytes into one log entry, and
 //! answers with one result for each write. Each write is still a command of its own, with its own revision and result.
 //!
-//! | made by | [`RunAdmission`] | why |
+//! | made by | [`GroupAdmission`] | why |
 //! |---|---|---|
-//! | the net thread, from pipelined writes | each write by itself | the client must not notice the run |
+//! | the net thread, from pipelined writes | each write by itself | the client must not notice the group |
 //! | `raftkv client`, from the lines of a script | all or none | a refused line could not be repeated after a later one |
 //!
-//! A run holds only writes with small answers and little hidden work: see [`WriteRun::accepts`].
+//! A group holds only writes with small answers and little hidden work: see [`WriteGroup::accepts`].
 
 use bytes::Bytes;
 use raftkv_base::limits::{BATCH_BYTES_MAX, ENVELOPE_OPERATIONS_MAX};
@@ -17,27 +17,27 @@ use raftkv_base::lowered;
 use crate::protobuf::{BorrowedWrite, LoggedCommand, append_command, read_commands, try_each_command};
 use crate::{Command, CommandKind, Handling, Request, Subject};
 
-/// Most writes of a run. A run also fits into one log entry.
-pub const RUN_WRITES_MAX: usize = 256;
-/// Most instructions and conditions of a routine in a run.
+/// Most writes of a write group. A group also fits into one log entry.
+pub const GROUP_WRITES_MAX: usize = 256;
+/// Most instructions and conditions of a routine in a write group.
 const ROUTINE_PARTS_MAX: usize = 4;
 /// Most bytes of the result of such a routine in a frame.
 pub(crate) const ROUTINE_RESULT_BYTES_MAX: usize = 1024;
 
-/// How the leader treats a run if it can accept only some of its writes.
+/// How the leader treats a write group if it can accept only some of its writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum RunAdmission {
+pub enum GroupAdmission {
     /// The refused writes get their errors, and the others take effect.
     #[default]
     EachWrite,
-    /// The whole run gets the error.
+    /// The whole write group gets the error.
     AllOrNone,
 }
 
-/// All writes of a run have passed [`Request::check`], because only this file adds them.
+/// All writes of a write group have passed [`Request::check`], because only this file adds them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct WriteRun {
-    pub admission: RunAdmission,
+pub struct WriteGroup {
+    pub admission: GroupAdmission,
     /// The field `commands` of an envelope.
     encoded: Vec<u8>,
     writes: usize,
@@ -50,29 +50,29 @@ pub struct WriteRun {
     revokes_lease: bool,
 }
 
-impl WriteRun {
-    pub fn new(admission: RunAdmission) -> WriteRun {
-        WriteRun { admission, ..WriteRun::default() }
+impl WriteGroup {
+    pub fn new(admission: GroupAdmission) -> WriteGroup {
+        WriteGroup { admission, ..WriteGroup::default() }
     }
 
-    /// Checks and copies the bytes of another process. `None`: they are no run.
-    pub fn decode(encoded: &Bytes, admission: RunAdmission) -> Option<WriteRun> {
+    /// Checks and copies the bytes of another process. `None`: they are no write group.
+    pub fn decode(encoded: &Bytes, admission: GroupAdmission) -> Option<WriteGroup> {
         if encoded.len() > BATCH_BYTES_MAX {
             return None;
         }
-        let mut run = WriteRun::new(admission);
-        run.reserve(encoded.len());
-        for command in read_commands(encoded, RUN_WRITES_MAX)? {
+        let mut group = WriteGroup::new(admission);
+        group.reserve(encoded.len());
+        for command in read_commands(encoded, GROUP_WRITES_MAX)? {
             match command {
-                LoggedCommand::Simple(write) => run.push_simple(&write).then_some(())?,
-                LoggedCommand::Numbered(operation) => run.push_simple(&operation.to_write()?).then_some(())?,
-                LoggedCommand::Other(command) => run.push(request_of(*command)?).ok()?,
+                LoggedCommand::Simple(write) => group.push_simple(&write).then_some(())?,
+                LoggedCommand::Numbered(operation) => group.push_simple(&operation.to_write()?).then_some(())?,
+                LoggedCommand::Other(command) => group.push(request_of(*command)?).ok()?,
             }
         }
-        (!run.is_empty()).then_some(run)
+        (!group.is_empty()).then_some(group)
     }
 
-    /// Whether a run can hold this kind of request.
+    /// Whether a write group can hold this kind of request.
     pub fn accepts(request: &Request) -> bool {
         let description = request.describe();
         let has_kind = match description.subject {
@@ -81,7 +81,7 @@ impl WriteRun {
             Subject::Routine(routine) => {
                 let demands = routine.demands();
                 // The result of a list or of a long comparison is complete only at the end of its entry.
-                // A cluster that can't keep the order of writes would refuse the whole run.
+                // A cluster that can't keep the order of writes would refuse the whole write group.
                 let stands_alone = demands.is_about_access
                     || demands.keeps_write_order
                     || demands.compares_in_slices
@@ -94,7 +94,7 @@ impl WriteRun {
         has_kind && is_command && description.answer_bytes_max() == 0
     }
 
-    /// Adds a simple or compound write. Returns false if the run is full.
+    /// Adds a simple or compound write. Returns false if the write group is full.
     #[inline]
     #[must_use]
     pub fn push_simple(&mut self, write: &impl BorrowedWrite) -> bool {
@@ -106,9 +106,9 @@ impl WriteRun {
         has_capacity
     }
 
-    /// Adds a valid request. Returns the request if the run is full, or does not accept it.
+    /// Adds a valid request. Returns the request if the write group is full, or does not accept it.
     pub fn push(&mut self, request: Request) -> Result<(), Request> {
-        if !WriteRun::accepts(&request) {
+        if !WriteGroup::accepts(&request) {
             return Err(request);
         }
         let command = Command::from_write(request);
@@ -124,7 +124,7 @@ impl WriteRun {
 
     #[inline]
     fn take_capacity(&mut self, cost_bytes: usize, keys: usize, version: u32) -> bool {
-        let has_capacity = self.writes < lowered!(RUN_WRITES_MAX)
+        let has_capacity = self.writes < lowered!(GROUP_WRITES_MAX)
             && self.cost_bytes + cost_bytes <= BATCH_BYTES_MAX
             && self.keys + keys <= ENVELOPE_OPERATIONS_MAX;
         if has_capacity {
@@ -136,12 +136,12 @@ impl WriteRun {
         has_capacity
     }
 
-    /// Prepares for further writes of about this size, so that the run need not move while it grows.
+    /// Prepares for further writes of about this size, so that the write group need not move while it grows.
     pub fn reserve(&mut self, bytes: usize) {
         self.encoded.reserve_exact(bytes.min(BATCH_BYTES_MAX));
     }
 
-    /// Frees the reserved memory that [`WriteRun::cost_bytes`] would not nearly cover.
+    /// Frees the reserved memory that [`WriteGroup::cost_bytes`] would not nearly cover.
     pub fn release_unused(&mut self) {
         if self.encoded.capacity() > 2 * self.cost_bytes {
             self.encoded = self.encoded.to_vec();
@@ -178,12 +178,12 @@ impl WriteRun {
         self.version
     }
 
-    /// Whether each write has a number in a session. The run is then safe to repeat.
+    /// Whether each write has a number in a session. The write group is then safe to repeat.
     pub fn is_numbered(&self) -> bool {
         self.numbered == self.writes
     }
 
-    /// Whether the leader must judge or complete a grant before it logs the run.
+    /// Whether the leader must judge or complete a grant before it logs the write group.
     pub fn grants_lease(&self) -> bool {
         self.grants_lease
     }
@@ -201,7 +201,7 @@ impl WriteRun {
     /// Decodes the writes, for a leader that must look at each one.
     pub fn commands(&self) -> Vec<Command> {
         let encoded = Bytes::copy_from_slice(&self.encoded);
-        let commands = read_commands(&encoded, RUN_WRITES_MAX).expect("this file has encoded valid commands");
+        let commands = read_commands(&encoded, GROUP_WRITES_MAX).expect("this file has encoded valid commands");
         commands.into_iter().map(LoggedCommand::into_command).collect()
     }
 }
@@ -228,10 +228,10 @@ mod tests {
     use super::*;
     use crate::{Action, Instruction, Operation, Transaction, WriteId, testing};
 
-    fn decoded(commands: &[Command]) -> Option<WriteRun> {
+    fn decoded(commands: &[Command]) -> Option<WriteGroup> {
         let mut encoded = Vec::new();
         commands.iter().for_each(|command| append_command(command, &mut encoded));
-        WriteRun::decode(&encoded.into(), RunAdmission::EachWrite)
+        WriteGroup::decode(&encoded.into(), GroupAdmission::EachWrite)
     }
 
     fn delete(key: impl Into<Bytes>) -> Command {
@@ -244,7 +244,7 @@ mod tests {
             let random = &mut Random::new(seed);
             let (key, value) = (testing::bytes(random, 1), testing::bytes(random, 0));
             let write = testing::simple_write(random, &key, &value);
-            let (mut simple, mut general) = (WriteRun::default(), WriteRun::default());
+            let (mut simple, mut general) = (WriteGroup::default(), WriteGroup::default());
             assert!(simple.push_simple(&write));
             general.push(write.to_command().into_request()).unwrap();
             assert_eq!(simple, general, "seed {seed}");
@@ -257,7 +257,7 @@ mod tests {
         let numbered = |sequence| Command { session: 1, sequence, ..delete("k") };
         let transaction = |action| Command::from(CommandKind::Transaction(Transaction::new().then(action).into()));
         let routine = |instruction| Command::from_write(Request::from(instruction));
-        assert_eq!(decoded(&[delete("k"), numbered(1)]).map(|run| run.len()), Some(2));
+        assert_eq!(decoded(&[delete("k"), numbered(1)]).map(|group| group.len()), Some(2));
         for wrong in [
             delete(""),
             delete(vec![b'k'; KEY_BYTES_MAX + 1]),
@@ -275,7 +275,7 @@ mod tests {
             assert_eq!(decoded(&[delete("k"), wrong.clone()]), None, "{wrong:?}");
         }
         assert_eq!(decoded(&[]), None);
-        assert_eq!(decoded(&vec![delete("k"); RUN_WRITES_MAX + 1]), None);
+        assert_eq!(decoded(&vec![delete("k"); GROUP_WRITES_MAX + 1]), None);
     }
 
     #[test]
@@ -285,12 +285,12 @@ mod tests {
     }
 
     #[test]
-    fn a_full_run_returns_the_request() {
+    fn a_full_group_returns_the_request() {
         let put = Request::Write(Operation::Put { key: "k".into(), value: vec![0; BATCH_BYTES_MAX / 2].into() });
         let put = put.numbered(Some(WriteId { session: SessionId(1), number: 2, confirmed: 1 }));
-        let mut run = WriteRun::default();
-        assert_eq!(run.push(put.clone()), Ok(()));
-        assert_eq!(run.push(put.clone()), Err(put));
-        assert!(run.len() == 1 && run.is_numbered());
+        let mut group = WriteGroup::default();
+        assert_eq!(group.push(put.clone()), Ok(()));
+        assert_eq!(group.push(put.clone()), Err(put));
+        assert!(group.len() == 1 && group.is_numbered());
     }
 }
