@@ -16,7 +16,7 @@ mod cluster;
 
 /// Puts and gets take turns in a pipeline of this length.
 const PIPELINE_REQUESTS: usize = 64;
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn latency(criterion: &mut Criterion) {
     let (keys, value) = (keys(), Bytes::from(vec![b'w'; VALUE_BYTES]));
@@ -54,7 +54,7 @@ fn run_mixed_pipeline<'a>(
         client.send(request, true).expect("the node runs");
     }
     for _ in 0..PIPELINE_REQUESTS {
-        let (_, reply) = client.receive(ANSWER_TIMEOUT).expect("a healthy cluster answers");
+        let (_, reply) = client.receive(REPLY_TIMEOUT).expect("a healthy cluster answers");
         black_box(reply.result.expect("a healthy cluster refuses nothing"));
     }
 }

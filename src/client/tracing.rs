@@ -4,7 +4,7 @@
 //! The client sends two extra requests for each attempt. The first request begins the trace at the node, and the second
 //! fetches the timelines afterwards. The traced request itself is the same as without a trace.
 
-use raftkv_api::{Answer, Applied, IfNotLeading, Outcome, Request, TRACE_TIMELINES_MAX, Timeline, TraceCommand};
+use raftkv_api::{Applied, IfNotLeading, Outcome, ReplyResult, Request, TRACE_TIMELINES_MAX, Timeline, TraceCommand};
 
 use super::channel::ask;
 use super::retry::Failure;
@@ -61,7 +61,7 @@ impl Client {
     }
 
     /// Returns the node's answer, which may be a refusal. Fails only if the connection breaks.
-    fn send_trace_command(&mut self, command: TraceCommand, deadline: Deadline<'_>) -> Result<Answer, Failure> {
+    fn send_trace_command(&mut self, command: TraceCommand, deadline: Deadline<'_>) -> Result<ReplyResult, Failure> {
         let mut node = self.node.take().expect("the caller has connected");
         let request = Request::Trace(command);
         let deadline = self.deadline_for_one_node(&request, deadline);

@@ -670,7 +670,7 @@ fn new_watches_leave_the_memory_for_one_upload() {
 fn a_small_answer_does_not_wait_for_the_memory_of_large_ones() {
     for (value_bytes, must_wait) in [(20_000, false), (MIB, true)] {
         let mut port = PurePort::new(vec![b'v'; value_bytes].into());
-        port.state.memory.answer_bytes = port.state.memory.answer_bytes_max(raftkv::net::AnswerKind::Read);
+        port.state.memory.reply_bytes = port.state.memory.reply_bytes_max(raftkv::net::ReplyKind::Read);
         let client = port.connect();
         port.send(client, b"GET /v1/kv/a HTTP/1.1\r\n\r\n");
         assert_eq!(port.connections[client].output.is_empty(), must_wait);

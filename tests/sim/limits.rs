@@ -82,7 +82,7 @@ const LIMITS: &[(&str, u64, u64)] = &[
     ("turn_accepts_max", 1, 2),
     ("turn_events_max", 1, 4),
     ("peer_credit_bytes_max", 2048, 16_384),
-    ("SMALL_ANSWER_BYTES", 128, 512),
+    ("SMALL_REPLY_BYTES", 128, 512),
     ("MODERATE_BYTES", 8192, 16_384),
     ("UPLOAD_START_BYTES", 2048, 8192),
     ("SLOW_UPLOAD_BYTES", 16_384, 65_536),

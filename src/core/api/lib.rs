@@ -75,11 +75,11 @@ pub use requests::error::{Applied, Error, ErrorCode};
 /// The released name of `MemberRequest`.
 #[doc(hidden)]
 pub use requests::request::MemberRequest as MemberQuestion;
-#[doc(hidden)]
-pub use requests::request::{Answer, MemberRequest};
 pub use requests::request::{
     IfNotLeading, Leader, Outcome, PeerStatus, ReadBy, Reply, Request, ScrubStatus, Status, WriteId,
 };
+#[doc(hidden)]
+pub use requests::request::{MemberRequest, ReplyResult};
 
 // These modules keep their paths at the root of the crate.
 #[cfg(feature = "quoting")]

@@ -400,7 +400,7 @@ impl<W> Logins<W> {
         all.into_iter().for_each(|pending| self.answer(pending, PasswordVerdict::Busy));
     }
 
-    pub fn take_answers(&mut self) -> Vec<(W, PasswordVerdict)> {
+    pub fn take_replies(&mut self) -> Vec<(W, PasswordVerdict)> {
         std::mem::take(&mut self.answers)
     }
 }

@@ -1,4 +1,4 @@
-//! The part of a loop's admission window that a request holds. It travels with the request, and returns with the answer.
+//! The part of a loop's admission window that a request holds. It travels with the request, and returns with the reply.
 
 /// A class of requests with a window and a queue of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -49,7 +49,7 @@ impl LoadSamples {
         ring.push_back((load, activity));
     }
 
-    /// If no sample ends at `after_ms`, the answer begins with the oldest one. That happens after a restart of this node.
+    /// If no sample ends at `after_ms`, the reply begins with the oldest one. That happens after a restart of this node.
     pub fn after(&self, after_ms: u64, now: Moment) -> NodeLoad {
         let ring = self.ring.lock();
         let first = first_after(&ring, after_ms);
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_answers_after_an_unknown_sample_have_each_kept_sample_once() {
+    fn the_replies_after_an_unknown_sample_have_each_kept_sample_once() {
         let samples = LoadSamples::default();
         (1..=1000)
             .for_each(|end_ms| samples.add(LoadSample { end_ms, ..LoadSample::default() }, ActivitySample::default()));

@@ -4,7 +4,7 @@
 //! |---|---|---|---|---|---|
 //! | keys, values and leases | 40 to 60 % | 102 | 614 | puts fail | `workers/host/memory.rs` |
 //! | the history | 15 % of that, and more while the data leave room | 15 | 92 | the leader trims it | `replica/writes/budget/history` |
-//! | the requests and answers of each of the two ports | 1/16, plus loans of up to 1/3. Running work may add 24 MiB | 16 | 64 | large ones wait | `net/memory` |
+//! | the requests and replies of each of the two ports | 1/16, plus loans of up to 1/3. Running work may add 24 MiB | 16 | 64 | large ones wait | `net/memory` |
 //! | slow uploads at their turn, and the starts of uploads in HTTP/2 | twice that share; a quarter of a named budget | 32 | 128 | they count as requests | `net/memory/ledger.rs` |
 //! | the kernel's buffers for the sockets of each port | 1/32, and 1/8 of the spare memory; up to 1/4 for windows that were offered earlier | 8 | 32 | clients slow down | `net/memory/socket_buffers.rs` |
 //! | the connections of each port | 1/8, and all spare memory | 32 | 128 | new clients get `busy` | `net/clients/reserve.rs` |
@@ -13,14 +13,14 @@
 //! | the ranges of watches | a fifth of the data's share; twice that while memory is spare | 20 | 123 | new watches fail | `watch_index` |
 //! | the shared pages of watches, in each loop | 1/128, and their encodings | 2 | 8 | the engine drops them | `watch/shared_pages.rs` |
 //! | the messages that wait for subscribers, in each loop | 1/16, up to 32 MiB | 16 | 32 | the subscribers' connections end | `net/clients/notifications.rs` |
-//! | forwarded requests and answers, for each peer | fixed | 16 | 16 | `busy` | `net/peers/link_queue.rs` |
+//! | forwarded requests and replies, for each peer | fixed | 16 | 16 | `busy` | `net/peers/link_queue.rs` |
 //! | the latest log entries | 1/64, from 4 to 16 MiB | 4 | 16 | the node reads its disk | `--log-memory-mib` |
 //! | writes on their way to the log and the peers | 1/64 for each loop, in about four copies | 4 | 16 | writes wait | `net/dispatcher/scheduler` |
 //! | old records that open lists keep | half of the free memory below 90 % | | | the lists end | `replica/memory/lists.rs` |
 //! | old records that a snapshot or a backup keeps | the free memory below 90 % | | | puts fail; a backup ends | `replica/writes/budget` |
 //!
 //! The columns show the *assured* shares. The *spare memory* is the memory below the safety margin that the node does not use.
-//! Requests and answers borrow it, so that no client waits for a small share while memory is free.
+//! Requests and replies borrow it, so that no client waits for a small share while memory is free.
 //!
 //! The shares are not all full at once. The last two rows and the history give way when the measured memory of the process and
 //! its sockets gets short. `tools/release/memory` checks the whole under a real control group.
@@ -38,9 +38,9 @@ const MARGIN_PERCENT: usize = 70;
 /// The four copies of the most writes that one loop has in flight.
 const LOOP_WRITES_BYTES_MAX: usize = 64 * MIB;
 
-/// An answer up to this size never waits for memory. Probes and keep-alives get such answers.
-pub const SMALL_ANSWER_BYTES: usize = 8 * 1024;
-/// A request or an answer up to this size may use memory that larger ones must leave. It holds 100 KiB in the gateway's JSON.
+/// A reply up to this size never waits for memory. Probes and keep-alives get such replies.
+pub const SMALL_REPLY_BYTES: usize = 8 * 1024;
+/// A request or a reply up to this size may use memory that larger ones must leave. It holds 100 KiB in the gateway's JSON.
 pub const MODERATE_BYTES: usize = 160 * 1024;
 
 /// The shares of a node with a given memory, in bytes. Each user of a share also has a fixed limit, which applies on a large node.
@@ -156,7 +156,7 @@ pub struct PublishedMemory {
     pub socket_bytes: SharedSum,
     /// The counted buffers of both ports.
     pub request_bytes: SharedSum,
-    pub answer_bytes: SharedSum,
+    pub reply_bytes: SharedSum,
     /// The input for which HTTP/2 has reserved memory, and that has not arrived yet.
     pub reserved_bytes: SharedSum,
 }
@@ -172,7 +172,7 @@ impl Default for PublishedMemory {
             gauge: OnceLock::new(),
             socket_bytes: SharedSum::default(),
             request_bytes: SharedSum::default(),
-            answer_bytes: SharedSum::default(),
+            reply_bytes: SharedSum::default(),
             reserved_bytes: SharedSum::default(),
         }
     }

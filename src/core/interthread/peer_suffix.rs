@@ -7,7 +7,7 @@
 //! |---|---|
 //! | in the log, or from another node | does not dial it |
 //! | in a handshake, as the sender's own | refuses the link |
-//! | in an answer for a client | names [another address](PeerSuffix::address_of) |
+//! | in a reply for a client | names [another address](PeerSuffix::address_of) |
 //!
 //! The suffix does not restrict `--http-advertise`.
 

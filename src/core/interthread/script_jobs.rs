@@ -50,7 +50,7 @@ impl ScriptResult {
     }
 }
 
-/// See [`raftkv_kv::ScriptEffects`]. The bytes are the answers. Only a pipeline can have several answers, and as many routines. The first
+/// See [`raftkv_kv::ScriptEffects`]. The bytes are the replies. Only a pipeline can have several replies, and as many routines. The first
 /// two variants are about its first script.
 #[derive(Debug)]
 pub enum ScriptOutcome {

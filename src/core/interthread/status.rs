@@ -1,4 +1,4 @@
-//! The facts about a node that its probes, answers and connections follow. Consensus writes them, except for the load.
+//! The facts about a node that its probes, replies and connections follow. Consensus writes them, except for the load.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::users::PublishedUsersState;
 
 #[derive(Debug, Default)]
 pub struct NodeStatus {
-    /// The node's current term. Each answer of etcd's gateway names it.
+    /// The node's current term. Each reply of etcd's gateway names it.
     term: AtomicU64,
     /// The last term in which the node has known a leader, and the number of such terms since its start.
     last_led_term: AtomicU64,
@@ -77,7 +77,7 @@ impl NodeStatus {
         self.cluster_second.load(Ordering::Relaxed)
     }
 
-    /// The inbox of a reader orders this store before the answers of the turn.
+    /// The inbox of a reader orders this store before the replies of the turn.
     pub fn publish_stopping(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
     }

@@ -53,7 +53,7 @@ pub enum WatchMode {
 #[derive(Clone, Debug)]
 pub struct WatchStatus {
     pub mode: WatchMode,
-    /// Each answer names the leader.
+    /// Each reply names the leader.
     pub leader: Option<Leader>,
     /// The memory for the sets of all connections in frames, and of all streams of etcd's clients.
     pub sets_bytes_max: usize,

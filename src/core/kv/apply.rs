@@ -49,7 +49,7 @@ pub trait ReadsBetweenCommands {
     /// The number of commands before the next read. Commands that only name a caller don't count. The positions never go down, and
     /// each is that of a command.
     fn next_position(&self) -> Option<usize>;
-    fn answer_next(&mut self, view: View<'_>);
+    fn reply_to_next(&mut self, view: View<'_>);
 }
 
 pub fn apply(store: &mut Store, entry: &Entry, results: Results<'_>) -> Result<AppliedEntry, ApplyError> {

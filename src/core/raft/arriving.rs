@@ -91,7 +91,7 @@ impl Raft {
     }
 
     /// Whether to give up on the answer of `peer` that was `due`. A large answer may still be arriving.
-    pub fn is_answer_overdue(&self, now: Moment, (peer, due): (NodeId, Moment)) -> bool {
+    pub fn is_reply_overdue(&self, now: Moment, (peer, due): (NodeId, Moment)) -> bool {
         now >= self.arriving_until.get(&peer).map_or(due, |until| (*until).clamp(due, due + ANSWER_DELAY_MAX))
     }
 }

@@ -279,7 +279,7 @@ impl Raft {
     /// Asks for the next part of a snapshot.
     pub(super) fn maybe_ask_for_snapshot(&mut self, now: Moment, out: &mut Outputs) {
         let is_due = |needed: &Needed| {
-            !needed.is_complete && needed.answer_due.is_none_or(|due| self.is_answer_overdue(now, due))
+            !needed.is_complete && needed.answer_due.is_none_or(|due| self.is_reply_overdue(now, due))
         };
         if !self.install.needed.as_ref().is_some_and(is_due) {
             return;

@@ -211,8 +211,8 @@ impl Progress {
             self.mode = Mode::Replicate;
         }
         // The peer has answered the probe, or there is nothing left to ask.
-        let is_answered = self.is_current(round) || self.next == self.matched.next();
-        if matches!(self.mode, Mode::Probe(_)) && is_answered {
+        let has_reply = self.is_current(round) || self.next == self.matched.next();
+        if matches!(self.mode, Mode::Probe(_)) && has_reply {
             self.mode = Mode::Replicate;
         }
         self.has_guessed &= matches!(self.mode, Mode::Probe(_));

@@ -132,7 +132,7 @@ impl Raft {
     }
 
     /// Takes a peer's announcement. It holds from the next step on.
-    pub fn note_answers_each_read_index(&mut self, peer: NodeId, answers_each: bool) {
+    pub fn note_replies_to_each_read_index(&mut self, peer: NodeId, answers_each: bool) {
         if answers_each {
             self.read_index_requests.pipelining_peers.insert(peer);
         } else {

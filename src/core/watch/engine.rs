@@ -19,7 +19,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftkv_api::access::AccessMode;
 use raftkv_api::{
-    Answer, CapacityLimit, Error, ErrorCode, IfNotLeading, Outcome, Reply, Request, WatchPoll, WatchSetCall,
+    CapacityLimit, Error, ErrorCode, IfNotLeading, Outcome, Reply, ReplyResult, Request, WatchPoll, WatchSetCall,
 };
 use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{POLL_WAIT_MAX, SCAN_VISITS_MAX};
@@ -400,7 +400,7 @@ impl WatchEngine {
     }
 
     /// Does a bounded part of one call that changes a set. Returns the call's answer once the change is complete.
-    fn advance_set_change(&mut self, view: View<'_>) -> Option<(Origin, Answer)> {
+    fn advance_set_change(&mut self, view: View<'_>) -> Option<(Origin, ReplyResult)> {
         if let Some((origin, call)) = self.set_changes.pop_confirmed(view) {
             let answer = self.change_set(&origin, &call, view);
             self.set_changes.begin(origin, answer);
@@ -408,7 +408,7 @@ impl WatchEngine {
         self.set_changes.advance(&mut self.connection_sets)
     }
 
-    fn change_set(&mut self, origin: &Origin, call: &WatchSetCall, view: View<'_>) -> Answer {
+    fn change_set(&mut self, origin: &Origin, call: &WatchSetCall, view: View<'_>) -> ReplyResult {
         // End the wait of the set's poll. A parked poll would miss the past events of the new watches.
         self.polls.end_wait(origin.address);
         let set = self.connection_sets.id_of(origin, call.number)?;

@@ -9,10 +9,10 @@
 //! consensus decides about the poll, because this node may not have applied a recent grant yet.
 
 use bytes::Bytes;
-use raftkv_api::{Answer, Change, ChangePage, Outcome, WatchPoll, WatchSetCall};
+use raftkv_api::{Change, ChangePage, Outcome, ReplyResult, WatchPoll, WatchSetCall};
 use raftkv_base::Revision;
 use raftkv_base::lowered;
-use raftkv_interthread::memory_shares::SMALL_ANSWER_BYTES;
+use raftkv_interthread::memory_shares::SMALL_REPLY_BYTES;
 use raftkv_interthread::reads::Permit;
 use raftkv_kv::View;
 
@@ -23,7 +23,7 @@ use crate::single::SingleWatches;
 
 /// The result of one search.
 pub enum Verdict {
-    Answer(Answer),
+    Answer(ReplyResult),
     /// The history has no event for the poll. The poll waits for a signal or for its deadline.
     Park,
     /// The poll has events, but must wait for memory.
@@ -95,7 +95,7 @@ impl PollSearch<'_> {
         let Ok(permit) = Permit::new(view, poll.origin.requester.caller, call) else { return Verdict::AskConsensus };
         let address = poll.origin.address;
         // A search moves the set forward, so the poll must wait before it knows the size of its page.
-        let empty_page = if self.page_bytes_max > lowered!(SMALL_ANSWER_BYTES) {
+        let empty_page = if self.page_bytes_max > lowered!(SMALL_REPLY_BYTES) {
             None
         } else {
             sets.page_before_changes(address, poll.set, self.quiet_after)

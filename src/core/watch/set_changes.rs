@@ -13,7 +13,7 @@
 
 use std::collections::BTreeMap;
 
-use raftkv_api::{Answer, WatchSetCall};
+use raftkv_api::{ReplyResult, WatchSetCall};
 use raftkv_base::lowered;
 use raftkv_interthread::events::{Origin, ReplyAddress};
 use raftkv_kv::View;
@@ -34,7 +34,7 @@ pub struct SetChanges {
     unconfirmed: BTreeMap<(ReplyAddress, u64), Box<WatchSetCall>>,
     confirmed: WorkQueue<(Origin, Box<WatchSetCall>)>,
     /// The call whose watches the engine is adding now. The client gets the stored answer after the last watch.
-    in_progress: Option<(Origin, Answer)>,
+    in_progress: Option<(Origin, ReplyResult)>,
 }
 
 impl SetChanges {
@@ -78,12 +78,12 @@ impl SetChanges {
     }
 
     /// Holds the `answer` back until [`SetChanges::advance`] has added all watches of the call.
-    pub fn begin(&mut self, origin: Origin, answer: Answer) {
+    pub fn begin(&mut self, origin: Origin, answer: ReplyResult) {
         self.in_progress = Some((origin, answer));
     }
 
     /// Adds some watches of the call in progress. Returns the call's answer after its last watch.
-    pub fn advance(&mut self, sets: &mut ConnectionSets) -> Option<(Origin, Answer)> {
+    pub fn advance(&mut self, sets: &mut ConnectionSets) -> Option<(Origin, ReplyResult)> {
         self.in_progress.take_if(|(origin, _)| sets.add_some(origin.address, lowered!(TURN_INDEXED_WATCHES_MAX)))
     }
 }

@@ -18,7 +18,7 @@ use std::mem::take;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use raftkv_api::{Answer, CloseReason};
+use raftkv_api::{CloseReason, ReplyResult};
 use raftkv_base::{Moment, lowered};
 use raftkv_http2::PREFACE;
 use raftkv_interthread::client_shares::ClientActivity;
@@ -198,10 +198,10 @@ impl MultiplexedProtocol for HttpConnection {
         self.may_step = true;
     }
 
-    fn on_answer(&mut self, tag: CallTag, answer: Answer) {
+    fn on_reply(&mut self, tag: CallTag, answer: ReplyResult) {
         if tag.call == self.call {
             self.may_step = true;
-            self.exchange.on_answer(tag.part, answer);
+            self.exchange.on_reply(tag.part, answer);
         }
     }
 
@@ -241,8 +241,8 @@ impl MultiplexedProtocol for HttpConnection {
         self.input.capacity() + self.parser.held_bytes() + self.exchange.held_bytes()
     }
 
-    fn answer_bytes(&self) -> usize {
-        self.exchange.answer_bytes()
+    fn reply_bytes(&self) -> usize {
+        self.exchange.reply_bytes()
     }
 
     fn pending_input(&self) -> PendingInput {

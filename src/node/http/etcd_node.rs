@@ -13,7 +13,7 @@ use raftkv_api::access::{AccessMode, Caller, Identity, Secret};
 use raftkv_api::{CapacityLimit, Error, Request};
 use raftkv_base::{Members, Moment, NodeId, Revision};
 use raftkv_etcd::messages::etcdserverpb::ResponseHeader;
-use raftkv_etcd::{Answer, CallAttempt, CallHost, ReadNeeds};
+use raftkv_etcd::{CallAttempt, CallHost, ReadNeeds, ReplyResult};
 use raftkv_http2::StreamId;
 use raftkv_interthread::call_limits::CallLimits;
 use raftkv_interthread::counters::WatchCounters;
@@ -23,7 +23,7 @@ use raftkv_interthread::quota::SharedQuota;
 use raftkv_interthread::status::NodeCondition;
 use raftkv_interthread::watch_index::WatchIndex;
 use raftkv_kv::View;
-use raftkv_net::{AnswerKind, CallTag, RequestContext};
+use raftkv_net::{CallTag, ReplyKind, RequestContext};
 
 use super::port::Site;
 
@@ -214,11 +214,11 @@ impl CallHost for EtcdNode<'_, '_> {
     }
 
     fn request_answer_memory(&self, bytes: usize) -> bool {
-        self.context.request_memory(AnswerKind::Read, bytes)
+        self.context.request_memory(ReplyKind::Read, bytes)
     }
 
     fn event_bytes_max(&self) -> usize {
-        self.context.port.memory.admitted_bytes(AnswerKind::WatchPage)
+        self.context.port.memory.admitted_bytes(ReplyKind::WatchPage)
     }
 
     fn count_memory_wait(&self) {
@@ -242,7 +242,7 @@ impl CallHost for EtcdNode<'_, '_> {
         self.context.count_visits(caller, visits);
     }
 
-    fn ask(&mut self, part: u16, caller: Caller, request: Request, deadline: Option<Moment>) -> Option<Answer> {
+    fn ask(&mut self, part: u16, caller: Caller, request: Request, deadline: Option<Moment>) -> Option<ReplyResult> {
         self.context.ask_until(CallTag { call: self.call, part }, caller, request, deadline)
     }
 
@@ -297,7 +297,7 @@ impl CallHost for EtcdNode<'_, '_> {
         self.known_users.of_certificate.get_or_insert_with(|| self.context.certified_user().map(Arc::new)).clone()
     }
 
-    fn check_users_confirmed(&self, answer: Answer) -> Result<(), Error> {
+    fn check_users_confirmed(&self, answer: ReplyResult) -> Result<(), Error> {
         raftkv_interthread::users::check_users_confirmed(self.context.shared(), answer)
     }
 

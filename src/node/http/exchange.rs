@@ -23,12 +23,12 @@ use std::mem::take;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use raftkv_api::{Answer, CapacityLimit, Error, ErrorCode, Request};
+use raftkv_api::{CapacityLimit, Error, ErrorCode, ReplyResult, Request};
 use raftkv_base::Moment;
 use raftkv_base::lowered;
 use raftkv_interthread::events::result_cost_bytes;
-use raftkv_interthread::memory_shares::{MODERATE_BYTES, SMALL_ANSWER_BYTES};
-use raftkv_net::{AnswerKind, CallTag, is_repeatable};
+use raftkv_interthread::memory_shares::{MODERATE_BYTES, SMALL_REPLY_BYTES};
+use raftkv_net::{CallTag, ReplyKind, is_repeatable};
 
 use super::activity::is_failure;
 use super::etcd_node::EtcdNode;
@@ -60,12 +60,12 @@ pub struct HttpExchange {
     /// their limit.
     has_watch: bool,
     /// The memory that is reserved for the answer to the write in progress.
-    reserved_answer_bytes: usize,
+    reserved_reply_bytes: usize,
     /// A copy of the read in progress, in case its answer finds no memory.
     read: Option<Request>,
     /// The size of the dropped answer to the read in progress. It counts against the budget, so that not all deferred reads
     /// start at once.
-    expected_answer_bytes: usize,
+    expected_reply_bytes: usize,
     /// The size of the request's body, which the handler may keep until the answer.
     request_bytes: usize,
     /// The memory of the keys and credentials from the request's head. It matters in HTTP/2, where a connection can
@@ -89,10 +89,10 @@ enum ExchangeState {
         /// The error for the case that the node does not answer in time.
         if_lost: ErrorCode,
     },
-    Answered(Box<Answer>, Continuation),
+    Answered(Box<ReplyResult>, Continuation),
     Deferred {
         read: Box<Request>,
-        answer_bytes: usize,
+        reply_bytes: usize,
         then: Continuation,
     },
     Calling(Box<GatewayCall>),
@@ -130,12 +130,12 @@ impl HttpExchange {
 
     pub fn held_bytes(&self) -> usize {
         let of_call = if let ExchangeState::Calling(call) = &self.state { call.held_bytes() } else { 0 };
-        self.head_bytes + self.request_bytes + self.expected_answer_bytes + of_call
+        self.head_bytes + self.request_bytes + self.expected_reply_bytes + of_call
     }
 
     /// The part of [`HttpExchange::held_bytes`] for the answer.
-    pub fn answer_bytes(&self) -> usize {
-        if let ExchangeState::Calling(call) = &self.state { call.answer_bytes() } else { self.expected_answer_bytes }
+    pub fn reply_bytes(&self) -> usize {
+        if let ExchangeState::Calling(call) = &self.state { call.reply_bytes() } else { self.expected_reply_bytes }
     }
 
     /// Routes a request, and takes its first step.
@@ -185,8 +185,8 @@ impl HttpExchange {
             }
             asking @ ExchangeState::Asking { .. } => self.wait_in(asking, self.until),
             ExchangeState::Answered(answer, then) => self.continue_with_answer(answer, then, out, node),
-            ExchangeState::Deferred { read, answer_bytes, then } if self.has_memory_for(answer_bytes, node) => {
-                self.expected_answer_bytes = answer_bytes;
+            ExchangeState::Deferred { read, reply_bytes, then } if self.has_memory_for(reply_bytes, node) => {
+                self.expected_reply_bytes = reply_bytes;
                 self.ask(*read, then, node)
             }
             deferred @ ExchangeState::Deferred { .. } => {
@@ -197,13 +197,13 @@ impl HttpExchange {
         }
     }
 
-    pub fn on_answer(&mut self, part: u16, answer: Answer) {
+    pub fn on_reply(&mut self, part: u16, answer: ReplyResult) {
         self.state = match take(&mut self.state) {
             ExchangeState::Asking { then, .. } if part == self.request_number => {
                 ExchangeState::Answered(Box::new(answer), then)
             }
             ExchangeState::Calling(mut call) => {
-                call.on_answer(part, answer);
+                call.on_reply(part, answer);
                 ExchangeState::Calling(call)
             }
             other => other,
@@ -235,7 +235,7 @@ impl HttpExchange {
         )
     }
 
-    fn take_answer(&mut self, answer: Answer, then: Continuation) -> HttpProgress {
+    fn take_answer(&mut self, answer: ReplyResult, then: Continuation) -> HttpProgress {
         self.state = ExchangeState::Answered(Box::new(answer), then);
         HttpProgress::Works
     }
@@ -291,14 +291,14 @@ impl HttpExchange {
     fn ask(&mut self, request: Request, then: Continuation, node: &mut EtcdNode<'_, '_>) -> HttpProgress {
         let EtcdNode { site, context, call, .. } = node;
         let now = context.port.unpaused_time();
-        let wanted_bytes = if request.is_write() { 2 * request.describe().answer_bytes_max() } else { 0 };
-        let others_bytes = site.reserved_answer_bytes.load(Relaxed);
+        let wanted_bytes = if request.is_write() { 2 * request.describe().reply_bytes_max() } else { 0 };
+        let others_bytes = site.reserved_reply_bytes.load(Relaxed);
         let is_only_write = others_bytes == 0;
         let fits = is_only_write
             || others_bytes + wanted_bytes <= lowered!(HTTP_ANSWER_ROOM_BYTES).min(context.port.memory.budget_bytes);
         // Most answers are far below their bound, so the write does not wait behind large reads.
-        if wanted_bytes > lowered!(SMALL_ANSWER_BYTES)
-            && !(fits && context.request_memory(AnswerKind::Read, wanted_bytes.min(lowered!(MODERATE_BYTES))))
+        if wanted_bytes > lowered!(SMALL_REPLY_BYTES)
+            && !(fits && context.request_memory(ReplyKind::Read, wanted_bytes.min(lowered!(MODERATE_BYTES))))
         {
             // The writes that hold the reservations may still wait for the scheduler. That time does not count against
             // this write.
@@ -312,8 +312,8 @@ impl HttpExchange {
             let why = "requests and unread answers take the memory of the HTTP port; try again";
             return self.take_answer(Err(Error::new(ErrorCode::Busy, why)), then);
         }
-        self.reserved_answer_bytes = wanted_bytes;
-        site.reserved_answer_bytes.fetch_add(wanted_bytes, Relaxed);
+        self.reserved_reply_bytes = wanted_bytes;
+        site.reserved_reply_bytes.fetch_add(wanted_bytes, Relaxed);
         self.until = now + site.node_timeout + request.describe().wait().unwrap_or_default();
         let if_lost = if request.is_write() { ErrorCode::OutcomeUnknown } else { ErrorCode::Timeout };
         self.request_number = self.request_number.wrapping_add(1);
@@ -332,18 +332,18 @@ impl HttpExchange {
     /// it would keep replaced values alive.
     fn continue_with_answer(
         &mut self,
-        mut answer: Box<Answer>,
+        mut answer: Box<ReplyResult>,
         then: Continuation,
         out: &mut dyn ResponseSink,
         node: &mut EtcdNode<'_, '_>,
     ) -> HttpProgress {
-        let is_repeated = take(&mut self.expected_answer_bytes) > 0;
+        let is_repeated = take(&mut self.expected_reply_bytes) > 0;
         if let Some(read) =
             self.read.take().filter(|_| !is_repeated && matches!(&*answer, Ok(outcome) if is_repeatable(outcome)))
         {
-            let answer_bytes = result_cost_bytes(&answer);
-            if !self.has_memory_for(answer_bytes, node) {
-                let deferred = ExchangeState::Deferred { read: Box::new(read), answer_bytes, then };
+            let reply_bytes = result_cost_bytes(&answer);
+            if !self.has_memory_for(reply_bytes, node) {
+                let deferred = ExchangeState::Deferred { read: Box::new(read), reply_bytes, then };
                 return self.wait_in(deferred, node.context.port.unpaused_time() + PAUSE);
             }
         }
@@ -351,17 +351,17 @@ impl HttpExchange {
         if self.is_from_page && matches!(&*answer, Err(error) if is_failure(error.code)) {
             node.context.page_counters().count_error();
         }
-        self.user.on_answer(&mut answer);
+        self.user.on_reply(&mut answer);
         let handled = then(*answer, node.site);
         self.perform(handled, out, node)
     }
 
-    fn has_memory_for(&self, answer_bytes: usize, node: &EtcdNode<'_, '_>) -> bool {
-        node.context.request_memory(if self.has_watch { AnswerKind::WatchPage } else { AnswerKind::Read }, answer_bytes)
+    fn has_memory_for(&self, reply_bytes: usize, node: &EtcdNode<'_, '_>) -> bool {
+        node.context.request_memory(if self.has_watch { ReplyKind::WatchPage } else { ReplyKind::Read }, reply_bytes)
     }
 
     fn release_reservation(&mut self, site: &Site) {
-        site.reserved_answer_bytes.fetch_sub(take(&mut self.reserved_answer_bytes), Relaxed);
+        site.reserved_reply_bytes.fetch_sub(take(&mut self.reserved_reply_bytes), Relaxed);
     }
 
     fn run_call(

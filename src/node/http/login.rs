@@ -7,7 +7,7 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use raftkv_api::access::{AccessMode, Caller, Identity};
-use raftkv_api::{Answer, Credentials, Error, ErrorCode, Handling, Outcome, Request};
+use raftkv_api::{Credentials, Error, ErrorCode, Handling, Outcome, ReplyResult, Request};
 use raftkv_interthread::users::{UnmatchedCertificate, check_users_confirmed};
 use raftkv_net::RequestContext;
 
@@ -260,7 +260,7 @@ impl HttpUser {
     }
 
     /// Each answer of the node passes here, also that to a login.
-    pub fn on_answer(&mut self, answer: &mut Answer) {
+    pub fn on_reply(&mut self, answer: &mut ReplyResult) {
         // A poll can wait beyond the expiry. Other answers pass, because an error would misreport an applied write.
         if matches!(answer, Ok(Outcome::Changes { .. }))
             && let Err(expired) = self.check_expiry()
@@ -348,9 +348,9 @@ mod tests {
         for (until_s, code) in [(u64::MAX, None), (1, Some(ErrorCode::LoginFailed))] {
             let mut user = HttpUser::default();
             user.begin_login(&format!("Bearer rkvs_{:016x}{until_s:016x}", 7), 1).unwrap();
-            user.on_answer(&mut Ok(Outcome::LoggedIn(Arc::new(Identity { caller: Caller(7), ..Identity::default() }))));
+            user.on_reply(&mut Ok(Outcome::LoggedIn(Arc::new(Identity { caller: Caller(7), ..Identity::default() }))));
             let mut answer = Ok(Outcome::Changes { revision: Default::default(), page: Default::default() });
-            user.on_answer(&mut answer);
+            user.on_reply(&mut answer);
             assert_eq!(answer.err().map(|error| error.code), code);
         }
     }

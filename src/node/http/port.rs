@@ -83,7 +83,7 @@ pub struct Site {
     /// The time of the last successful write of the probe `/ready?write`.
     pub ready_at: Arc<Mutex<Option<Instant>>>,
     /// The memory that the writes in progress have reserved for their answers.
-    pub reserved_answer_bytes: Arc<AtomicUsize>,
+    pub reserved_reply_bytes: Arc<AtomicUsize>,
     /// The bytes by which all connections have widened their initial windows (`http2/windows.rs`).
     pub wide_window_bytes: Arc<SharedSum>,
     /// See [`raftkv_etcd::CallHost::known_revision`].

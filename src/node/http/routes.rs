@@ -4,7 +4,7 @@
 //! A handler must not block the loop. It returns an [`HttpStep`] instead, which the exchange carries out (see
 //! `exchange`).
 
-use raftkv_api::Answer;
+use raftkv_api::ReplyResult;
 use raftkv_api::{CapacityLimit, Error, ErrorCode, Instruction, Outcome, Request, RoutineResult};
 use raftkv_net::{LACKS_MEMORY, PortState};
 
@@ -31,7 +31,7 @@ pub enum ClientTrust {
 
 pub type Handled = Result<HttpStep, HttpError>;
 /// The rest of a handler, which runs when the node has answered.
-pub type Continuation = Box<dyn FnOnce(Answer, &Site) -> Handled + Send>;
+pub type Continuation = Box<dyn FnOnce(ReplyResult, &Site) -> Handled + Send>;
 
 pub enum HttpStep {
     Respond(HttpResponse),
@@ -48,7 +48,7 @@ pub enum HttpStep {
     },
 }
 
-pub fn ask(request: Request, then: impl FnOnce(Answer, &Site) -> Handled + Send + 'static) -> Handled {
+pub fn ask(request: Request, then: impl FnOnce(ReplyResult, &Site) -> Handled + Send + 'static) -> Handled {
     request.check()?;
     Ok(HttpStep::Ask(request, Box::new(then)))
 }
@@ -65,7 +65,7 @@ pub fn respond(response: HttpResponse) -> Handled {
 }
 
 pub fn unexpected() -> Handled {
-    Err(Error::unexpected_answer().into())
+    Err(Error::unexpected_reply().into())
 }
 
 pub fn is_watch(request: &HttpRequest) -> bool {

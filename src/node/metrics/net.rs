@@ -110,7 +110,7 @@ impl NetMeter {
     }
 
     /// The answer to a client that asks for the latencies. `id`: this node.
-    pub fn answer(&mut self, id: NodeId, members: &Members) -> Reply {
+    pub fn reply(&mut self, id: NodeId, members: &Members) -> Reply {
         let collect =
             || self.stages.as_ref().map_or(Latency { id, stages: Vec::new() }, |(stages, _)| stages.latency(id));
         let mut latency = self.reported.get_or_insert_with(collect).clone();

@@ -6,7 +6,7 @@
 //! or several loops if the operator asks for them. A *turn* is one pass through a loop.
 //!
 //! A loop passes the requests of clients to the consensus thread through one callback
-//! ([`Deliver`](raftkv_interthread::events::Deliver)). The answers come back through the loop's inbox ([`Mailbox`]).
+//! ([`Deliver`](raftkv_interthread::events::Deliver)). The replies come back through the loop's inbox ([`Mailbox`]).
 //! While the node holds the leader lease, the loop answers short reads itself from the applied state
 //! ([`raftkv_interthread::reads`]). Consensus and the wal never see a socket. A loop never sees a disk, a name server
 //! or the state of consensus.
@@ -22,7 +22,7 @@
 //! | `event_loop` | [`Net`]: the steps of a turn, accepting connections, and several loops for one port |
 //! | `connections` | the table of connections, with their sockets, deadlines and memory |
 //! | `clients` | reads from clients and writes to them, on both ports |
-//! | `pipeline` | decodes the requests of one client of the own port, orders them, and encodes the answers. Pure |
+//! | `pipeline` | decodes the requests of one client of the own port, orders them, and encodes the replies. Pure |
 //! | `dispatcher` | for all protocols: fair admission, local reads, write groups, and the way to consensus and back. Pure |
 //! | `memory` | the limits on the memory of all connections of a port |
 //! | `peers` | the links to peers, and the messages from them |
@@ -40,15 +40,15 @@
 //! **Limits.** No connection can make a loop wait. A turn does a limited amount of each kind of work, and serves the
 //! peers first. So clients delay a heartbeat by at most the budget of one turn.
 //!
-//! A loop stops reading from a client that has too many requests in progress, or too many unread answers. It also stops
+//! A loop stops reading from a client that has too many requests in progress, or too many unread replies. It also stops
 //! while the client's requests wait for admission (`dispatcher/waiting.rs`). The loop closes a connection if the client
-//! takes too long to read its answers or to complete a request.
+//! takes too long to read its replies or to complete a request.
 //!
-//! All connections of a port share one budget for buffers, for which large requests and answers wait (`memory`). Peers
+//! All connections of a port share one budget for buffers, for which large requests and replies wait (`memory`). Peers
 //! have separate limits, so they never wait for clients. The send queue for each peer is bounded, and so are the
 //! received messages that wait for consensus.
 //!
-//! **Not done here.** A loop repeats no request, and drops the answer for a closed connection. A loop checks
+//! **Not done here.** A loop repeats no request, and drops the reply for a closed connection. A loop checks
 //! certificates only if TLS is on. Without TLS, any program can connect as a client or as a peer. A loop does not
 //! define permissions: while authentication is on, they follow from the cluster's users and roles. A listing in the
 //! line protocol is not atomic as a whole: only each of its pages is atomic.
@@ -85,7 +85,7 @@ use std::net::TcpListener;
 use std::sync::Arc;
 
 pub use clients::eviction::EvictionCause;
-pub use clients::in_flight::UnreadAnswer;
+pub use clients::in_flight::UnreadReply;
 pub use clients::multiplexed::MultiplexedSettings;
 pub use clients::multiplexed::protocol::{CallTag, ConnectionPhase, MultiplexedProtocol};
 #[doc(hidden)]
@@ -104,7 +104,7 @@ pub use event_loop::group::LoopRole;
 pub use event_loop::inspection;
 pub use local::LocalAccess;
 pub use mailbox::{LoopMessage, Mailbox, Mailboxes, send_all};
-pub use memory::budget::{AnswerKind, BudgetSizing, PortMemory, UploadClass};
+pub use memory::budget::{BudgetSizing, PortMemory, ReplyKind, UploadClass};
 #[doc(hidden)]
 pub use memory::progress::{ReadSilence, StalledClient};
 #[doc(hidden)]
@@ -117,12 +117,12 @@ pub use peers::handshake::Me;
 pub use peers::link_queue::{LinkQueue, QueueFull, Urgency};
 #[doc(hidden)]
 pub use peers::links::{ForwardedRequest, HelloSource, InputEnd, Link, LinkIo, LinkSettings, Links};
-pub use peers::query::{MemberQuery, QueryAnswer, QueryError};
+pub use peers::query::{MemberQuery, QueryError, QueryReply};
 use pipeline::protocol::ConnectionProtocol;
 #[doc(hidden)]
 pub use pipeline::request_queue::deferred_read::is_repeatable;
 pub use pipeline::request_queue::{PendingRequest, RequestQueue};
-pub use pipeline::simple_gets::AnsweredGets;
+pub use pipeline::simple_gets::RepliedGets;
 pub use pipeline::{OtherSide, RequestPipeline};
 use raftkv_base::{Moment, NodeId};
 use raftkv_interthread::SharedState;

@@ -41,7 +41,7 @@ pub const HELLO_DEADLINE: Duration = Duration::from_secs(5);
 pub const RESERVE_HELLO_DEADLINE: Duration = Duration::from_millis(200);
 /// A frame or line must be complete within this time of its first byte. Reached: the node closes the connection.
 pub const FRAME_DEADLINE: Duration = Duration::from_secs(30);
-/// A client that leaves its answers unread for this long is disconnected.
+/// A client that leaves its replies unread for this long is disconnected.
 pub const WRITE_DEADLINE: Duration = Duration::from_secs(30);
 /// Most bytes that one read of a socket takes. All connections share one buffer of this size.
 pub const READ_CHUNK_BYTES: usize = 64 * 1024;
@@ -52,9 +52,9 @@ pub const TURN_READS_MAX: usize = 4;
 /// connections come first in the next turn. Lowering the limit to 16 reduces the rate of writes by 7 %, and the rate of
 /// reads by 4 %.
 pub const TURN_CONNECTIONS_MAX: usize = 256;
-/// One turn reads at most this many bytes from all clients together. The same limit applies to the answers that a turn
+/// One turn reads at most this many bytes from all clients together. The same limit applies to the replies that a turn
 /// encodes and writes. This work can delay a heartbeat by about a millisecond. Reached: the other clients wait for the
-/// next turn, after the peers, and keep their order. The answer that crosses the limit is still encoded completely.
+/// next turn, after the peers, and keep their order. The reply that crosses the limit is still encoded completely.
 pub const TURN_CLIENT_BYTES_MAX: usize = 1024 * 1024;
 /// If the net thread answers a read request itself, it charges this cost against [`TURN_CLIENT_BYTES_MAX`]. So a turn
 /// has about 2,000 such reads.
@@ -68,8 +68,8 @@ pub const TURN_PEER_BYTES_MAX: usize = 1024 * 1024;
 /// turn.
 pub const TURN_ACCEPTS_MAX: usize = 64;
 pub const TURN_EVENTS_MAX: usize = 4096;
-/// After the last answer on a connection, the node keeps reading for this long and drops the input. If the node closed
-/// a socket with unread input, the system would send a reset, and the client could lose the answer.
+/// After the last reply on a connection, the node keeps reading for this long and drops the input. If the node closed
+/// a socket with unread input, the system would send a reset, and the client could lose the reply.
 pub const LINGER_DEADLINE: Duration = Duration::from_secs(1);
 /// When the process has run out of file descriptors, the node tries to accept again after this time. It does so even if
 /// none of its connections has closed.

@@ -1,6 +1,6 @@
 //! The inbox of an event loop: the only way in which other threads reach the loop.
 //!
-//! The consensus thread and the wal thread send answers for clients and messages for peers. If a port has several event
+//! The consensus thread and the wal thread send replies for clients and messages for peers. If a port has several event
 //! loops, they also hand connections to each other through their inboxes.
 
 use std::sync::OnceLock;

@@ -26,7 +26,7 @@ pub fn lease_time(clock: impl FnOnce() -> Moment) -> Moment {
     if mutant(Guard::ClockAfterRequest) { TURN_BEGAN.get() } else { clock() }
 }
 
-/// The bug: the node sends the answers to reads although its leader lease has ended.
+/// The bug: the node sends the replies to reads although its leader lease has ended.
 pub fn confirmation_time(now: Moment) -> Moment {
     if mutant(Guard::UnconfirmedReadsWithdrawn) { Moment::ZERO } else { now }
 }

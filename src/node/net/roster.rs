@@ -52,7 +52,7 @@ impl SharedRoster {
         self.own
     }
 
-    /// The low 64 bits of the cluster's id. Each answer in etcd's protocols contains them, so they are stored outside
+    /// The low 64 bits of the cluster's id. Each reply in etcd's protocols contains them, so they are stored outside
     /// the lock.
     pub fn short_cluster_id(&self) -> u64 {
         self.cluster.load(Ordering::Relaxed)

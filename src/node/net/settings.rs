@@ -46,13 +46,13 @@ pub struct NetLimits {
     pub dial_backoff_max: Duration,
 }
 
-/// How full the memory for the answers of all connections is.
+/// How full the memory for the replies of all connections is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemoryPressure {
     Low,
-    /// Large answers wait, and each connection gets one answer at a time.
+    /// Large replies wait, and each connection gets one reply at a time.
     High,
-    /// In addition, a read that can't wait gets `busy` if its answer would take the connection above
+    /// In addition, a read that can't wait gets `busy` if its reply would take the connection above
     /// [`limits::SMALL_CLIENT_BYTES`].
     Critical,
 }

@@ -1,7 +1,7 @@
 //! A table whose slots are reused. An event loop keeps its connections and its pending calls in such tables.
 //!
-//! An id consists of a slot and a *generation*, which grows with each use of the slot. Events and answers carry the
-//! whole id. So an answer for a closed connection never reaches the next connection in the same slot. This holds even
+//! An id consists of a slot and a *generation*, which grows with each use of the slot. Events and replies carry the
+//! whole id. So a reply for a closed connection never reaches the next connection in the same slot. This holds even
 //! if one batch of events concerns both connections. The code is pure: it does no I/O.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
@@ -45,7 +45,7 @@ impl SlotId for RequestHandle {
     }
 }
 
-/// The generation wraps around after 2^32 uses of one slot. No event or answer is pending for that long.
+/// The generation wraps around after 2^32 uses of one slot. No event or reply is pending for that long.
 #[derive(Debug)]
 struct Slot<T> {
     generation: u32,

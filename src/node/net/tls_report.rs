@@ -1,6 +1,6 @@
 //! Reports all certificates of a node: those for its clients, and those for its peers. Runs on each event loop.
 //!
-//! Consensus answers the requests for the status and the storage, but knows nothing about TLS. So the loops complete these answers.
+//! Consensus answers the requests for the status and the storage, but knows nothing about TLS. So the loops complete these replies.
 //! The report is the same at each port, whichever certificates that port uses itself.
 
 use std::sync::Arc;

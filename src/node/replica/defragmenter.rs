@@ -96,7 +96,7 @@ impl Defragmenter {
             return;
         }
         let published = &turn.state.shared().memory;
-        let buffer_bytes = (published.request_bytes.get() + published.answer_bytes.get()) as u64;
+        let buffer_bytes = (published.request_bytes.get() + published.reply_bytes.get()) as u64;
         self.kept_bytes = kept_bytes + self.buffers_peak.update(turn.now, buffer_bytes);
         let estimated = turn.state.data_and_history_bytes();
         let store = turn.state.store();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use raftkv_api::access::Caller;
 use raftkv_api::redis::ScriptClient;
-use raftkv_api::{Answer, IfNotLeading, Reply};
+use raftkv_api::{IfNotLeading, Reply, ReplyResult};
 use raftkv_auth::logins::PasswordJob;
 use raftkv_base::{ClusterId, LogIndex, Members, Moment, NodeId, Step};
 use raftkv_interthread::audit::AuditEvent;
@@ -53,7 +53,7 @@ impl Recipient {
     }
 
     /// Sorts the requests of each peer in the order in which that peer has forwarded them. A peer repeats a refused request only if it
-    /// has the answers to all earlier writes and interleaved reads of that connection.
+    /// has the replies to all earlier writes and interleaved reads of that connection.
     pub(crate) fn forwarding_order(self) -> u64 {
         if let Recipient::Peer { id, .. } = self { id } else { 0 }
     }
@@ -76,7 +76,7 @@ impl Recipient {
         }
     }
 
-    /// Whether this client waits for a leader. Others look for it themselves, and get an answer at once.
+    /// Whether this client waits for a leader. Others look for it themselves, and get a reply at once.
     pub fn waits_for_leader(self) -> bool {
         matches!(self, Recipient::Client(_, IfNotLeading::Forward | IfNotLeading::Read))
     }
@@ -105,7 +105,7 @@ pub struct Effects {
     pub password_job: Option<PasswordJob>,
     pub script_job: Option<ScriptJob>,
     /// The results for [`Recipient::Script`], by number. The same turn takes them out again.
-    pub(crate) script_outcomes: Vec<(u64, Answer)>,
+    pub(crate) script_outcomes: Vec<(u64, ReplyResult)>,
     pub audit: Vec<AuditEvent>,
     /// The state for a snapshot.
     pub frozen: Option<FrozenState>,

@@ -83,7 +83,7 @@ pub struct FrozenState {
     pub records: Frozen,
 }
 
-/// The answer for the clients that wait for a snapshot.
+/// The reply for the clients that wait for a snapshot.
 #[derive(Debug)]
 pub struct EndedSnapshot {
     /// The last entry that the snapshot includes.

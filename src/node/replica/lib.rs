@@ -17,8 +17,8 @@
 //! | `effects`, `reply` | the output of a turn, and the addresses of replies; the texts of replies |
 //! | `cluster` | the Raft state, the peers, the leader and the feature level |
 //! | `state_machine` | the key-value state, and the applied index |
-//! | `writes` | a write's way into the log, and its answer; the budget for the data and the history |
-//! | `reads` | a read's confirmation, and its answer; other answers that need such a confirmation |
+//! | `writes` | a write's way into the log, and its reply; the budget for the data and the history |
+//! | `reads` | a read's confirmation, and its reply; other replies that need such a confirmation |
 //! | `forwarding` | requests for the leader, also across a change of the leader |
 //! | `node_requests`, `backups` | requests about one node; images and pages of the log |
 //! | `watches` | the signals for the watch engines |

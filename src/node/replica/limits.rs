@@ -45,7 +45,7 @@ pub const APPLY_SLICE_BYTES: usize = 256 * 1024;
 /// work equals so many keys. Reached: the next turn goes on, after the heartbeats.
 pub const TURN_APPLIED_KEYS_MAX: u64 = 8192;
 /// Longest time for which a node holds a request because it knows no leader. Reached: the client gets `no_leader` with the
-/// known reasons. Clients should wait longer for an answer.
+/// known reasons. Clients should wait longer for a reply.
 pub const LEADER_AWAITED_MAX: Duration = Duration::from_secs(1);
 /// A connected peer that has not answered its leader for this long is reported.
 pub const SILENCE_REPORT_AFTER: Duration = Duration::from_secs(2);

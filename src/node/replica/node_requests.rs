@@ -17,7 +17,7 @@ use crate::forwarding::Forwarder;
 use crate::jobs::NodeRequest;
 
 /// The web page must not wait long for a node that hangs.
-const ANSWER_DEADLINE: Duration = Duration::from_secs(1);
+const REPLY_DEADLINE: Duration = Duration::from_secs(1);
 
 /// Each request has its deadline. The net thread limits the number of requests.
 #[derive(Debug, Default)]
@@ -43,8 +43,8 @@ impl NodeRequests {
         effects.node_requests.push((number, request));
     }
 
-    /// The background thread has answered a request. Its client may have got another answer already.
-    pub fn on_answered(
+    /// The background thread has answered a request. Its client may have got another reply already.
+    pub fn on_background_reply(
         &mut self,
         cluster: &ClusterState,
         number: u64,
@@ -84,7 +84,7 @@ impl NodeRequests {
             return effects.reply(recipient, Reply::refused(code, why, cluster.leader()));
         }
         let (id, term) = (forwarder.new_forward_id(), cluster.term());
-        self.of_members.insert((to, id), (recipient, turn.now + ANSWER_DEADLINE));
+        self.of_members.insert((to, id), (recipient, turn.now + REPLY_DEADLINE));
         effects.net.push(ToNet::Forward {
             to,
             id,

@@ -1,6 +1,6 @@
-//! Step 8: builds the answers.
+//! Step 8: builds the replies.
 //!
-//! Every accepted request gets exactly one answer. Pure; runs on the consensus thread.
+//! Every accepted request gets exactly one reply. Pure; runs on the consensus thread.
 
 use raftkv_api::views::WrittenView;
 use raftkv_api::{Error, ErrorCode, Leader, Outcome, Reply};
@@ -11,7 +11,7 @@ use raftkv_kv::{CommandResult, SessionRefusal};
 use crate::reads::ConfirmedBy;
 use crate::writes::range_deletes;
 
-/// Joins the results of a list's writes into one answer.
+/// Joins the results of a list's writes into one reply.
 ///
 /// The leader splits a list into several commands only while the cluster has no users and no quotas. But the first user
 /// or quota may be applied just before the list's entry, and may refuse only some of its writes.

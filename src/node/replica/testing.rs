@@ -156,7 +156,7 @@ impl Rig {
         effects
     }
 
-    /// Adds the answers of the watch engine to `effects`. Each of its events for the replica takes a further turn.
+    /// Adds the replies of the watch engine to `effects`. Each of its events for the replica takes a further turn.
     fn run_engine(&mut self, mut passed: Vec<FromNet>, effects: &mut Effects) {
         effects.net.retain(|event| match event {
             ToNet::WatchSignal(_) => {
@@ -166,9 +166,9 @@ impl Rig {
             ToNet::Reply { origin, reply, .. } => !self.engine.takes_reply(origin, reply),
             _ => true,
         });
-        let mut answers = Vec::new();
-        self.engine.serve(self.now, WatchBudget::UNLIMITED, &mut answers, &mut |event| passed.push(event));
-        effects.net.extend(answers.into_iter().map(|(origin, reply)| ToNet::Reply {
+        let mut replies = Vec::new();
+        self.engine.serve(self.now, WatchBudget::UNLIMITED, &mut replies, &mut |event| passed.push(event));
+        effects.net.extend(replies.into_iter().map(|(origin, reply)| ToNet::Reply {
             origin,
             reply,
             ready: Moment::ZERO,

@@ -135,7 +135,7 @@ pub fn assemble(
         .explaining(slow_log)
         .loading_within(memory_watch.load_budget())
         .watching(memory_watch)
-        .answering(images, reporter);
+        .replying_node(images, reporter);
 
     AssembledCore { consensus, wal: WalWork::new(wal).measured(stages), background, first_event }
 }

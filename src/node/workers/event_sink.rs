@@ -27,9 +27,9 @@ pub trait EventSink {
     fn to_background(&mut self, event: BackgroundEvent);
     /// Takes all `events`, in order.
     fn to_net(&mut self, events: &mut Vec<ToNet>);
-    /// The answer is a [`ConsensusEvent::PasswordResult`]. Only consensus calls this and the next two functions.
+    /// The reply is a [`ConsensusEvent::PasswordResult`]. Only consensus calls this and the next two functions.
     fn to_passwords(&mut self, _job: PasswordJob) {}
-    /// The answer is a [`ConsensusEvent::ScriptResults`].
+    /// The reply is a [`ConsensusEvent::ScriptResults`].
     fn to_scripts(&mut self, _job: ScriptJob) {}
     fn to_audit(&mut self, _events: Vec<AuditEvent>) {}
     /// Only the background thread calls this.

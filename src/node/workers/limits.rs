@@ -21,7 +21,7 @@ pub const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// them. Each tick and each heartbeat applies them, too.
 /// A larger batch would hardly raise the rate of writes.
 pub const APPLY_DEFERRED_BYTES_MAX: usize = 32 * 1024;
-/// How long a clean stop waits for another leader and for unfinished requests. Reached: each request gets the answer that is known at that
+/// How long a clean stop waits for another leader and for unfinished requests. Reached: each request gets the reply that is known at that
 /// time.
 pub const DRAIN_DEADLINE: Duration = Duration::from_secs(1);
 /// How often the log reports that there is still no leader, and which nodes are missing.

@@ -32,7 +32,7 @@ const LOG_TARGET: &str = "raftkv_server::node::wal";
 
 /// The inbox of the wal thread.
 pub enum WalEvent {
-    /// Persists in order. The answer is `ConsensusEvent::Persisted`.
+    /// Persists in order. The reply is `ConsensusEvent::Persisted`.
     Persist { persists: Vec<Persist> },
     /// A new segment that is already filled with zeros.
     SegmentPrepared { segment: PreparedSegment },

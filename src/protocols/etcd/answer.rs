@@ -15,7 +15,7 @@ use raftkv_api::access::Home;
 use raftkv_api::protobuf::fields::{Append, Fields, Measured, Message};
 use raftkv_api::{Record, RecordParts};
 use raftkv_base::LeaseId;
-use raftkv_interthread::memory_shares::SMALL_ANSWER_BYTES;
+use raftkv_interthread::memory_shares::SMALL_REPLY_BYTES;
 use raftkv_interthread::open_lists::ListPart;
 use raftkv_kv::{DeltaChain, RevisionError};
 
@@ -44,7 +44,7 @@ struct StepSize {
 
 const FULL_STEP: StepSize = StepSize { bytes_target: OUTPUT_BYTES_TARGET, bytes_max: STEP_BYTES_MAX };
 /// While the port is short of memory, a list goes on only with small pairs.
-const SHORT_STEP: StepSize = StepSize { bytes_target: 0, bytes_max: SMALL_ANSWER_BYTES };
+const SHORT_STEP: StepSize = StepSize { bytes_target: 0, bytes_max: SMALL_REPLY_BYTES };
 
 pub(crate) fn too_large(bytes: usize) -> CallError {
     CallError::new(

@@ -21,7 +21,7 @@ use crate::methods::take_request;
 use crate::range::key_range;
 use crate::state::request_confirmation;
 use crate::status::{CallError, Code};
-use crate::step::{Answer, Context, Continuation, StepResult, WakeOn, ask, run_routine, wait};
+use crate::step::{Context, Continuation, ReplyResult, StepResult, WakeOn, ask, run_routine, wait};
 
 const ROOT: &str = "root";
 /// The smallest key in etcd. As a `range_end`, it means that the range has no end.
@@ -99,7 +99,7 @@ fn log_in(credentials: Credentials) -> StepResult {
     ask(Request::Login(Box::new(credentials)), on_login)
 }
 
-fn on_login(answer: Answer, cx: &mut Context<'_>) -> StepResult {
+fn on_login(answer: ReplyResult, cx: &mut Context<'_>) -> StepResult {
     // Authentication may have been turned off while the node checked the password.
     let has_checked_password = answer.as_ref().err().is_none_or(|error| error.code == ErrorCode::LoginFailed);
     if has_checked_password && cx.node.ignores_logins() {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftkv_api::access::{AccessMode, Caller, Identity, Secret};
-use raftkv_api::{Answer, CapacityLimit, Error, Request};
+use raftkv_api::{CapacityLimit, Error, ReplyResult, Request};
 use raftkv_base::{Members, Moment, NodeId, Revision};
 use raftkv_interthread::call_limits::CallLimits;
 use raftkv_interthread::counters::WatchCounters;
@@ -34,8 +34,8 @@ use crate::{Call, CallProgress, ReturningCalls};
 /// 2. Pass each message of the client to [`Call::on_message`], and the end of its input to [`Call::on_input_end`].
 /// 3. Call [`Call::run`] whenever [`Call::is_ready`] is true, and serve other calls before you call it again. Check
 ///    [`Call::is_ready`] after each of the other steps too, because those steps only record events.
-/// 4. Answer each request from [`ask`](Self::ask) once: in the return value of `ask`, or later through
-///    [`Call::on_answer`] with the same `part`. A withdrawn request needs no answer, and neither does a request of a
+/// 4. ReplyResult each request from [`ask`](Self::ask) once: in the return value of `ask`, or later through
+///    [`Call::on_reply`] with the same `part`. A withdrawn request needs no answer, and neither does a request of a
 ///    call that has ended.
 /// 5. Send the bytes in [`Call::output`], and remove them from there. A call with much unsent output is not ready, so a
 ///    slow client slows down its own call.
@@ -65,7 +65,7 @@ pub trait CallHost {
     /// Sends a request to the node. Returns the answer if the node has it at once. A call may send several requests
     /// together, and `part` numbers them. If the request still waits for the scheduler at the `deadline`, it fails with
     /// `timeout` and has no effect.
-    fn ask(&mut self, part: u16, caller: Caller, request: Request, deadline: Option<Moment>) -> Option<Answer>;
+    fn ask(&mut self, part: u16, caller: Caller, request: Request, deadline: Option<Moment>) -> Option<ReplyResult>;
     /// The node answers each admitted request within this time, unless it hangs.
     fn answers_within(&self) -> Duration;
     /// Whether a request of this call still waits for the scheduler to admit it.
@@ -169,7 +169,7 @@ pub trait CallHost {
     fn certified_user(&mut self) -> Option<Arc<Identity>>;
     /// Takes the `answer` to a linearizable read. Succeeds if this node's users and roles are up to date. They must
     /// include every change that was acknowledged before that read.
-    fn check_users_confirmed(&self, answer: Answer) -> Result<(), Error>;
+    fn check_users_confirmed(&self, answer: ReplyResult) -> Result<(), Error>;
     /// The connection's certificate may name a new user, and this node may not have applied that user's creation yet.
     /// In that case, this method returns an error that tells the client to try again.
     fn doubt_about_certificate(&self) -> Option<Error>;

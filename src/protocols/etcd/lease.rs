@@ -18,7 +18,7 @@ use crate::messages::etcdserverpb::{
 use crate::methods::take_request;
 use crate::state::{SlicedRead, await_applied, confirm_revision};
 use crate::status::{CallError, Code};
-use crate::step::{Answer, Context, Continuation, HandlerStep, StepResult, WakeOn, ask, run_routine, wait};
+use crate::step::{Context, Continuation, HandlerStep, ReplyResult, StepResult, WakeOn, ask, run_routine, wait};
 
 /// etcd's shortest TTL with its default election timeout. raftkv's default timeout is shorter, but clients expect this TTL.
 const TTL_MIN_S: i64 = 2;
@@ -76,7 +76,7 @@ pub(crate) fn revoke(cx: &mut Context<'_>) -> StepResult {
 
 /// Responds when this node has applied the revocation, so that serializable reads on this node no longer show the
 /// lease's keys.
-fn on_revoked(answer: Answer, cx: &mut Context<'_>) -> StepResult {
+fn on_revoked(answer: ReplyResult, cx: &mut Context<'_>) -> StepResult {
     let Outcome::Lease { revision, .. } = answer? else { return Err(CallError::unexpected()) };
     await_applied(revision, cx, move |(), cx| cx.finish(&LeaseRevokeResponse { header: cx.header(revision) }))
 }
@@ -102,7 +102,11 @@ pub(crate) fn take_keep_alives(count_max: usize, cx: &mut Context<'_>) -> Result
     Ok(requests)
 }
 
-pub(crate) fn respond_to_keep_alive(request: &Request, answer: Answer, cx: &mut Context<'_>) -> Result<(), CallError> {
+pub(crate) fn respond_to_keep_alive(
+    request: &Request,
+    answer: ReplyResult,
+    cx: &mut Context<'_>,
+) -> Result<(), CallError> {
     let Request::Lease(LeaseCommand::Keep(id)) = request else { unreachable!("the stream sends only keep-alives") };
     let (revision, ttl) = renewed_ttl(answer, cx)?;
     cx.send(&LeaseKeepAliveResponse { header: cx.header(revision), id: id.0.cast_signed(), ttl });
@@ -111,7 +115,7 @@ pub(crate) fn respond_to_keep_alive(request: &Request, answer: Answer, cx: &mut 
 
 /// The revision and the TTL for the response to a keep-alive. As in etcd, an expired lease gets a TTL of 0, and no
 /// error. So a live lease must report at least one second.
-fn renewed_ttl(answer: Answer, cx: &Context<'_>) -> Result<(Revision, i64), CallError> {
+fn renewed_ttl(answer: ReplyResult, cx: &Context<'_>) -> Result<(Revision, i64), CallError> {
     match answer {
         Ok(Outcome::Lease { revision, result: LeaseResult::Kept { ttl } }) => {
             Ok((revision, ttl.as_secs().max(1).cast_signed()))

@@ -82,4 +82,4 @@ pub use methods::{CallShape, Method};
 pub use retries::request_time;
 pub use returning_calls::{CallAttempt, ReturningCalls};
 pub use status::{CallError, Code};
-pub use step::Answer;
+pub use step::ReplyResult;

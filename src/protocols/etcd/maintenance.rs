@@ -24,7 +24,7 @@ use crate::messages::grpc_health_v1::{HealthCheckRequest, HealthCheckResponse};
 use crate::methods::take_request;
 use crate::state::SlicedRead;
 use crate::status::{CallError, Code};
-use crate::step::{Answer, Context, HandlerStep, StepResult, WakeOn, ask, revision_of, wait};
+use crate::step::{Context, HandlerStep, ReplyResult, StepResult, WakeOn, ask, revision_of, wait};
 
 /// The version of etcd that the node reports. Kubernetes enables features according to this version, and kubeadm
 /// refuses old versions.
@@ -47,7 +47,7 @@ pub(crate) fn status(cx: &mut Context<'_>) -> StepResult {
     if may_monitor { Ok(HandlerStep::AskAsNode(Request::Storage, Box::new(on_storage))) } else { ask_status(None) }
 }
 
-fn on_storage(answer: Answer, _: &mut Context<'_>) -> StepResult {
+fn on_storage(answer: ReplyResult, _: &mut Context<'_>) -> StepResult {
     match answer {
         Ok(Outcome::Storage(stored)) => ask_status(Some(*stored)),
         // A node that can't report its storage still reports the rest.
@@ -235,11 +235,11 @@ pub(crate) fn check_health(cx: &mut Context<'_>) -> StepResult {
     if !service.is_empty() {
         return Err(CallError::new(Code::NotFound, "unknown service"));
     }
-    let on_answer = |answer: Answer, cx: &mut Context<'_>| {
+    let on_reply = |answer: ReplyResult, cx: &mut Context<'_>| {
         answer?;
         cx.finish(&HealthCheckResponse { status: ServingStatus::Serving.into() })
     };
-    Ok(HandlerStep::AskAsNode(Request::Status, Box::new(on_answer)))
+    Ok(HandlerStep::AskAsNode(Request::Status, Box::new(on_reply)))
 }
 
 /// Sends the health status once, and then keeps the stream open. The status changes only when the node stops, which

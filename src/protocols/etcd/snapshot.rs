@@ -24,7 +24,7 @@ use crate::messages::etcdserverpb::SnapshotResponse;
 use crate::methods::{Precondition, prepare_store};
 use crate::state::request_confirmation;
 use crate::status::{CallError, Code};
-use crate::step::{Answer, Context, HandlerStep, StepResult, WakeOn, ask, wait};
+use crate::step::{Context, HandlerStep, ReplyResult, StepResult, WakeOn, ask, wait};
 
 /// The file ends with a SHA-256 hash. As in etcd, `remaining_bytes` does not include it.
 const HASH_BYTES: u64 = 32;
@@ -73,7 +73,7 @@ fn save(freshness: ImageFreshness) -> StepResult {
     ask(Request::Status, move |answer, cx| request_image(freshness, answer, cx))
 }
 
-fn request_image(freshness: ImageFreshness, answer: Answer, cx: &mut Context<'_>) -> StepResult {
+fn request_image(freshness: ImageFreshness, answer: ReplyResult, cx: &mut Context<'_>) -> StepResult {
     let Outcome::Status(status) = answer? else { return Err(CallError::unexpected()) };
     let image = Request::EtcdImage {
         taken_ms: cx.node.unix_ms(),
@@ -83,7 +83,7 @@ fn request_image(freshness: ImageFreshness, answer: Answer, cx: &mut Context<'_>
     ask(image, move |answer, cx| on_first_chunk(freshness, answer, cx))
 }
 
-fn on_first_chunk(freshness: ImageFreshness, answer: Answer, cx: &mut Context<'_>) -> StepResult {
+fn on_first_chunk(freshness: ImageFreshness, answer: ReplyResult, cx: &mut Context<'_>) -> StepResult {
     let may_fall_back = freshness == ImageFreshness::Confirmed && !cx.call.options.requires_leader;
     match answer {
         Err(error) if error.code == ErrorCode::NoSnapshot => Err(refusal(&error.message)),
@@ -94,7 +94,7 @@ fn on_first_chunk(freshness: ImageFreshness, answer: Answer, cx: &mut Context<'_
 }
 
 /// `earlier_bytes` is the size of the chunks that the call has already sent.
-fn send_chunk(freshness: ImageFreshness, earlier_bytes: u64, answer: Answer, cx: &mut Context<'_>) -> StepResult {
+fn send_chunk(freshness: ImageFreshness, earlier_bytes: u64, answer: ReplyResult, cx: &mut Context<'_>) -> StepResult {
     let Outcome::ImageChunk(chunk) = answer? else { return Err(CallError::unexpected()) };
     let image = chunk.image;
     let release = Request::ImageChunk { image, chunk: ImageChunk::RELEASE };

@@ -22,7 +22,7 @@ use crate::host::CallHost;
 use crate::list_memory::{count_gathered, lack_of_memory, park};
 use crate::retries::retry_time;
 use crate::status::CallError;
-use crate::step::{Answer, Context, Continuation, HandlerStep, StepResult, WakeOn, wait};
+use crate::step::{Context, Continuation, HandlerStep, ReplyResult, StepResult, WakeOn, wait};
 
 /// How long a read waits for a state that is unreadable or too old. A long election timeout extends this time.
 const STATE_AWAITED_MAX: Duration = Duration::from_secs(10);
@@ -39,13 +39,13 @@ pub(crate) fn slice_visits_max() -> usize {
 
 /// Asks consensus for the current revision, by a linearizable read without a key. This *confirmation* also makes a
 /// follower catch up with the leader. All confirmations in one turn of the loop share one request.
-pub(crate) fn request_confirmation(then: impl Continuation<Answer>) -> StepResult {
+pub(crate) fn request_confirmation(then: impl Continuation<ReplyResult>) -> StepResult {
     Ok(HandlerStep::AskAsNode(Request::for_revision(), Box::new(then)))
 }
 
 /// Extracts the revision from the answer to [`request_confirmation`]. That revision includes every write that was
 /// acknowledged before the request.
-pub(crate) fn confirmed_revision(answer: Answer) -> Result<Revision, CallError> {
+pub(crate) fn confirmed_revision(answer: ReplyResult) -> Result<Revision, CallError> {
     match answer? {
         Outcome::Value { revision, .. } => Ok(revision),
         _ => Err(CallError::unexpected()),
@@ -315,7 +315,12 @@ pub(crate) fn await_set_change(
 
 /// Most errors of a poll don't end the call. The handler gets a `Signal` without a revision instead, and reads the
 /// state itself.
-fn on_poll_answer(answer: Answer, from: Revision, cx: &mut Context<'_>, then: impl Continuation<Signal>) -> StepResult {
+fn on_poll_answer(
+    answer: ReplyResult,
+    from: Revision,
+    cx: &mut Context<'_>,
+    then: impl Continuation<Signal>,
+) -> StepResult {
     let empty = Signal { quiet_before: from, revision: None };
     match answer {
         Ok(Outcome::Changes { revision, page }) => {
@@ -338,7 +343,7 @@ fn on_poll_answer(answer: Answer, from: Revision, cx: &mut Context<'_>, then: im
 /// Waits for up to about half a second, so that the cluster can elect a leader. A removed node never gets a leader
 /// again, so its call ends with `status` instead.
 fn await_leader(status: CallError, then: impl Continuation<()>) -> StepResult {
-    let on_status = |answer: Answer, cx: &mut Context<'_>| match answer {
+    let on_status = |answer: ReplyResult, cx: &mut Context<'_>| match answer {
         Ok(Outcome::Status(own)) if own.role != Role::Uncounted && !cx.node.is_removed() => {
             Ok(HandlerStep::Wait(WakeOn::Sweep, Box::new(then)))
         }

@@ -55,7 +55,7 @@ impl CallError {
 
     /// The node has answered a request with the wrong kind of outcome.
     pub(crate) fn unexpected() -> CallError {
-        Error::unexpected_answer().into()
+        Error::unexpected_reply().into()
     }
 
     /// Builds an error with one of the node's error codes, and translates it into etcd's error.

@@ -16,12 +16,12 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use prost::Message;
-pub use raftkv_api::Answer;
+pub use raftkv_api::ReplyResult;
 use raftkv_api::access::{Caller, Home, Identity, Secret};
 use raftkv_api::{Instruction, Outcome, Request, RoutineResult};
 use raftkv_base::Revision;
 use raftkv_base::lowered;
-use raftkv_interthread::memory_shares::SMALL_ANSWER_BYTES;
+use raftkv_interthread::memory_shares::SMALL_REPLY_BYTES;
 use raftkv_kv::View;
 
 use crate::access::ReadNeeds;
@@ -49,10 +49,10 @@ pub(crate) enum HandlerStep {
     Done,
     /// Sends a request with the rights of the call's user, and waits for its answer. A poll is a request that waits for
     /// keys to change. A message from the client ends that wait early.
-    Ask(Request, Then<Answer>),
+    Ask(Request, Then<ReplyResult>),
     /// Like `Ask`, but with the node's own rights. The answer may hold data that needs an access right. The handler
     /// must keep such data from the client.
-    AskAsNode(Request, Then<Answer>),
+    AskAsNode(Request, Then<ReplyResult>),
     /// Sends the keep-alives of a stream together, and responds to each of them. The stream then takes its next messages.
     KeepAlive(Vec<Request>),
     /// Waits for an event that needs no request.
@@ -153,7 +153,7 @@ impl Context<'_> {
     /// Whether the handler may copy `bytes` of a response into its output now. Otherwise it must pause.
     #[inline]
     pub fn has_memory_for(&self, bytes: usize) -> bool {
-        bytes <= lowered!(SMALL_ANSWER_BYTES) || self.call.has_reservation || self.node.request_answer_memory(bytes)
+        bytes <= lowered!(SMALL_REPLY_BYTES) || self.call.has_reservation || self.node.request_answer_memory(bytes)
     }
 
     /// Sends the last response, and ends the call.
@@ -198,7 +198,7 @@ pub(crate) fn decode<M: Message + Default>(message: Bytes) -> Result<M, CallErro
 }
 
 /// Checks the limits of `request`, sends it to the node, and calls `then` with the answer.
-pub(crate) fn ask(request: Request, then: impl Continuation<Answer>) -> StepResult {
+pub(crate) fn ask(request: Request, then: impl Continuation<ReplyResult>) -> StepResult {
     request.check()?;
     Ok(HandlerStep::Ask(request, Box::new(then)))
 }
@@ -217,7 +217,7 @@ fn on_routine_result(
     await_applied(result.revision, cx, |(), cx| then(result, cx))
 }
 
-pub(crate) fn routine_result(answer: Answer) -> Result<RoutineResult, CallError> {
+pub(crate) fn routine_result(answer: ReplyResult) -> Result<RoutineResult, CallError> {
     match answer? {
         Outcome::Routine(result) => Ok(*result),
         _ => Err(CallError::unexpected()),

@@ -80,8 +80,8 @@ impl Hello {
     }
 }
 
-/// The answer to a hello. After a refusal the connection closes. A node that ends an accepted link sends a second
-/// answer, a refusal that names the reason.
+/// The reply to a hello. After a refusal the connection closes. A node that ends an accepted link sends a second
+/// reply, a refusal that names the reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HelloReply {
     pub from: Identity,
@@ -247,7 +247,7 @@ mod tests {
     use crate::{encode_request, take_request, testing};
 
     #[test]
-    fn hellos_and_their_answers_arrive_as_they_were_sent() {
+    fn hellos_and_their_replies_arrive_as_they_were_sent() {
         for seed in 0..2000 {
             let random = &mut Random::new(seed);
             let (hello, reply) = (testing::hello(random), testing::hello_reply(random));

@@ -53,7 +53,7 @@ pub fn take_with<T>(input: &mut BytesMut, take: impl FnOnce(&mut BytesMut) -> T)
     taken
 }
 
-/// Drops the first `bytes` of `buffer`. After a single small request or answer, the next one need not reclaim the capacity.
+/// Drops the first `bytes` of `buffer`. After a single small request or reply, the next one need not reclaim the capacity.
 #[inline]
 pub fn consume(buffer: &mut BytesMut, bytes: usize) {
     if bytes == buffer.len() && buffer.capacity() <= REWOUND_BUFFER_BYTES {

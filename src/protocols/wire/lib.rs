@@ -14,7 +14,7 @@
 //!
 //! All input is untrusted. A decoder never panics, and never takes more memory than a small multiple of the bytes that
 //! have arrived. Bytes that are no message give a [`BadFrame`], which closes the connection. A request that is refused
-//! gets an answer, and the connection stays.
+//! gets a reply, and the connection stays.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 

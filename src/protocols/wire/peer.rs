@@ -54,7 +54,7 @@ pub enum PeerFrame {
     Subscribers(CountReport),
 }
 
-/// Appends a frame. If a forwarded answer passes a limit, the frame says `result_too_large` instead.
+/// Appends a frame. If a forwarded reply passes a limit, the frame says `result_too_large` instead.
 pub fn encode_peer(frame: &PeerFrame, out: &mut BytesMut) {
     let message = |frame| proto::PeerFrame { frame: Some(frame) };
     match frame {

@@ -55,7 +55,7 @@ pub fn grpc_session(bytes: &[u8]) -> bool {
     if flags & SHORT_OF_MEMORY != 0 {
         let memory = &mut port.state.memory;
         memory.request_bytes = 2 * memory.budget_bytes;
-        memory.answer_bytes = memory.budget_bytes;
+        memory.reply_bytes = memory.budget_bytes;
     }
     let pause = Duration::from_millis(if flags & SLOW_CLIENT != 0 { 600 } else { 1 });
     let client = port.connect();

@@ -12,10 +12,10 @@ use raftkv::base::{Command, Moment, Operation};
 use raftkv::events::{ConnectionId, FromNet, Origin, ReplyAddress};
 use raftkv::http::{Site, open_connection};
 use raftkv::net::{ConnectionPhase, Dispatcher, MultiplexedProtocol, PortState};
-use raftkv::reads::answer;
+use raftkv::reads::reply;
 use raftkv::shared::SharedState;
 use raftkv::wire;
-use raftkv_api::Answer;
+use raftkv_api::ReplyResult;
 use raftkv_interthread::events::LoopId;
 use raftkv_interthread::memory_shares::MemoryShares;
 use raftkv_net::{CallTag, Outgoing, PortMemory, Recipients, RequestContext};
@@ -51,8 +51,8 @@ pub struct PurePort {
 struct Connections<'a>(&'a mut [PureConnection]);
 
 impl Recipients for Connections<'_> {
-    fn on_answer(&mut self, id: ConnectionId, tag: CallTag, answer: Answer) {
-        self.0[id.slot as usize].protocol.on_answer(tag, answer);
+    fn on_reply(&mut self, id: ConnectionId, tag: CallTag, answer: ReplyResult) {
+        self.0[id.slot as usize].protocol.on_reply(tag, answer);
     }
 }
 
@@ -239,7 +239,7 @@ impl PurePort {
         let reply = match request {
             Request::Get { .. } | Request::Changes(_) | Request::Routine(_) if !request.is_write() => {
                 let state = self.shared.served.write();
-                answer(&raftkv::reads::Permit::new(state.store.view(), Default::default(), request).unwrap(), None)
+                reply(&raftkv::reads::Permit::new(state.store.view(), Default::default(), request).unwrap(), None)
             }
             _ => Reply::refused(ErrorCode::OutcomeUnknown, "this store only reads", None),
         };

@@ -25,8 +25,8 @@ fn converse(bytes: &[u8], piece_bytes: usize) -> (BytesMut, u64) {
     let mut pieces = bytes.chunks(piece_bytes);
     loop {
         match resp.next(&mut input, false) {
-            Next::Answer(answer) => output.extend(answer),
-            Next::Request { request, .. } => _ = resp.answer(&run(request, &mut store), &mut output),
+            Next::Reply(answer) => output.extend(answer),
+            Next::Request { request, .. } => _ = resp.reply(&run(request, &mut store), &mut output),
             Next::Incomplete if pieces.len() > 0 => input.extend_from_slice(pieces.next().unwrap()),
             _ => return (output, store.view().digest()),
         }
@@ -42,7 +42,7 @@ fn run(request: Request, store: &mut Store) -> Reply {
         Request::Write(operation) => vec![operation.into()],
         Request::Routine(routine) if routine.demands().writes => vec![CommandKind::Routine(routine).into()],
         Request::Status | Request::Members => Vec::new(),
-        read => return reads::answer(&reads::Permit::new(store.view(), Default::default(), &read).unwrap(), None),
+        read => return reads::reply(&reads::Permit::new(store.view(), Default::default(), &read).unwrap(), None),
     };
     let envelope = Envelope { version: ENVELOPE_VERSION_MAX, cluster_time_ms: 0, date_ms: 0, commands };
     let entry = wire::encode_envelope(&envelope);

@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 use std::time::Instant;
 
-use raftkv::api::{Answer, Credentials, IfNotLeading, KeyRange, Outcome, Request};
+use raftkv::api::{Credentials, IfNotLeading, KeyRange, Outcome, ReplyResult, Request};
 use raftkv::base::access::{AccessChange, AccessMode, NewUser, Permission, Rule, Secret};
 use raftkv::base::{Instruction, InstructionResult, Operation};
 use raftkv::client::{Connection, Deadline};
@@ -51,15 +51,15 @@ impl Link {
         link
     }
 
-    pub fn log_in(&mut self, credentials: Credentials) -> Answer {
+    pub fn log_in(&mut self, credentials: Credentials) -> ReplyResult {
         self.ask(&Request::Login(Box::new(credentials)))
     }
 
-    pub fn ask(&mut self, request: &Request) -> Answer {
+    pub fn ask(&mut self, request: &Request) -> ReplyResult {
         self.ask_by(request, IfNotLeading::Forward)
     }
 
-    pub fn ask_by(&mut self, request: &Request, if_not_leading: IfNotLeading) -> Answer {
+    pub fn ask_by(&mut self, request: &Request, if_not_leading: IfNotLeading) -> ReplyResult {
         let deadline = Deadline::until(Instant::now() + WAIT_MAX);
         self.0.queue(request, if_not_leading);
         self.0.flush(deadline).unwrap();

@@ -9,7 +9,7 @@ fn probe(site: &Site, node: usize, path: &str) -> String {
 }
 
 #[track_caller]
-fn await_answers(site: &Site, node: usize, cases: &[(&str, &str, &str)]) {
+fn await_replies(site: &Site, node: usize, cases: &[(&str, &str, &str)]) {
     for (path, status, part) in cases {
         eventually(&format!("{path} at node {node} gives {status} and {part}"), || {
             let answer = probe(site, node, path);
@@ -28,7 +28,7 @@ fn only_the_probes_for_a_majority_fail_without_a_leader() {
         ("/livez/linearizable_read", "404", ""),
         ("/version", "200", r#""etcdserver":"3.6.0""#),
     ];
-    await_answers(&site, 1, &intact);
+    await_replies(&site, 1, &intact);
     site.cluster.kill(2);
     let alone = [
         ("/health", "200", "RAFT NO LEADER"),
@@ -39,7 +39,7 @@ fn only_the_probes_for_a_majority_fail_without_a_leader() {
         ("/readyz?exclude=other&exclude=linearizable_read", "200", "ok\n"),
         ("/readyz/data_corruption", "200", "ok\n"),
     ];
-    await_answers(&site, 1, &alone);
+    await_replies(&site, 1, &alone);
     assert_eq!(site.succeed("curl -f $HTTP/livez -H 'Host: pool_1'"), "ok\n");
 }
 
@@ -51,7 +51,7 @@ fn each_node_shows_a_full_store_until_a_delete_makes_space() {
         "head -c 100000 /dev/zero >value; curl -X PUT -H 'X-Raftkv: 1' --data-binary @value \"$HTTP/v1/kv/k[0-11]\"";
     eventually("the store is full", || site.succeed(fill).contains("no_space"));
     let successor = 3 - site.cluster.leader();
-    await_answers(&site, successor, &[("/health", "200", "ALARM NOSPACE")]);
+    await_replies(&site, successor, &[("/health", "200", "ALARM NOSPACE")]);
     site.transfer_to(successor);
     let alarms = |node| site.succeed(&format!("curl {}/v3/maintenance/alarm -d '{{}}'", site.http(node)));
     let full = [
@@ -63,12 +63,12 @@ fn each_node_shows_a_full_store_until_a_delete_makes_space() {
         ("/livez", "200", ""),
     ];
     for node in 1..=2 {
-        await_answers(&site, node, &full);
+        await_replies(&site, node, &full);
         assert!(alarms(node).contains("NOSPACE"));
     }
     site.cluster.client().delete("k5").unwrap();
     for node in 1..=2 {
-        await_answers(&site, node, &[("/ready?write", "200", ""), ("/health", "200", r#""health":"true""#)]);
+        await_replies(&site, node, &[("/ready?write", "200", ""), ("/health", "200", r#""health":"true""#)]);
         assert!(!alarms(node).contains("NOSPACE"));
     }
 }

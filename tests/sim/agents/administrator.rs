@@ -128,7 +128,7 @@ impl Behaviour for Administrator {
         Instruction::from(repair(&world.plan, users).unwrap_or_else(|| draw_change(world))).into()
     }
 
-    fn on_answer(&mut self, world: &mut World, _: &Call, answer: &Answer) -> Result<Time, Violation> {
+    fn on_reply(&mut self, world: &mut World, _: &Call, answer: &Answer) -> Result<Time, Violation> {
         match answer {
             Ok(Outcome::LoggedIn(identity)) => self.is_logged_in = identity.user == ROOT,
             Ok(Outcome::Routine(result)) if result.returned == InstructionResult::Done => {

@@ -77,11 +77,11 @@ impl Behaviour for Backup {
                 ensure("an image has all acknowledged writes", first.index >= call.acknowledged, || {
                     format!("it ends with entry {}, before entry {}", first.index, call.acknowledged)
                 })?;
-                return checks.linear.on_answer(call.floor, first.revision, false);
+                return checks.linear.on_reply(call.floor, first.revision, false);
             }
             (Request::Log(poll), Ok(Outcome::Log(page))) => {
                 check_log_page(checks, poll.after.index, page)?;
-                return checks.linear.on_answer(call.floor, page.revision, false);
+                return checks.linear.on_reply(call.floor, page.revision, false);
             }
             (Request::Snapshot { at_least }, Ok(Outcome::Snapshot { index, .. })) => index >= at_least,
             (Request::ImageChunk { .. } | Request::EtcdImage { .. }, Ok(Outcome::ImageChunk(_))) => true,
@@ -92,7 +92,7 @@ impl Behaviour for Backup {
         ensure("an answer fits its request", fits, || format!("{:?} got {answer:?}", call.request))
     }
 
-    fn on_answer(&mut self, world: &mut World, call: &Call, answer: &Answer) -> Result<Time, Violation> {
+    fn on_reply(&mut self, world: &mut World, call: &Call, answer: &Answer) -> Result<Time, Violation> {
         match answer {
             Ok(Outcome::ImageChunk(chunk)) => {
                 self.on_chunk(world, call, chunk)?;

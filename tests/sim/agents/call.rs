@@ -27,7 +27,7 @@ pub struct Call {
     pub by_fastest_clock: Time,
 }
 
-pub enum AnswerKind {
+pub enum ReplyKind {
     /// The write may still take effect.
     Unknown,
     /// The cluster has done nothing, for a reason that lies outside the store.
@@ -70,11 +70,11 @@ impl Call {
         world: &mut World,
         answer: &Answer,
         certificate: Option<&str>,
-    ) -> Result<AnswerKind, Violation> {
+    ) -> Result<ReplyKind, Violation> {
         note(world, self.conn, Kind::Answer, answer);
         let has_rate_limit = certificate == Some(AGENTS_USER) && world.plan.requests_per_second.is_some();
         match *answer {
-            Err(ErrorCode::OutcomeUnknown) => return Ok(AnswerKind::Unknown),
+            Err(ErrorCode::OutcomeUnknown) => return Ok(ReplyKind::Unknown),
             Err(ErrorCode::NoSpace) => world.on_no_space(&self.request, self.route.sent_at)?,
             Err(ErrorCode::RateLimited) if has_rate_limit => world.tally.count(Fault::RateLimited),
             Err(ErrorCode::UpgradeNeeded) => world.tally.count(Fault::ExpiryAfterUpgrade),
@@ -82,11 +82,11 @@ impl Call {
             Err(code) if certificate.is_some() && world.is_about_cluster_with_certificate(code) => {}
             _ => {
                 world.answered += 1;
-                return Ok(AnswerKind::OfStore);
+                return Ok(ReplyKind::OfStore);
             }
         }
         world.refused += 1;
-        Ok(AnswerKind::Refusal)
+        Ok(ReplyKind::Refusal)
     }
 
     pub fn check(&self, world: &mut World, answer: &Answer) -> Verdict {
@@ -145,10 +145,10 @@ impl Call {
             // The agent checks the pages of its watch.
             (Request::Changes(_), Ok(Outcome::Changes { .. }) | Err(ErrorCode::RevisionCompacted)) => return Ok(()),
             (request, _) if asked_revision(request).is_some() => {
-                return checks.past.on_answer(&checks.model, request, self.route, self.floor, answer);
+                return checks.past.on_reply(&checks.model, request, self.route, self.floor, answer);
             }
             (request @ (Request::Get { .. } | Request::Scan { .. } | Request::List { .. }), Ok(outcome)) => {
-                checks.replies.on_answer(&checks.model, request, outcome)?;
+                checks.replies.on_reply(&checks.model, request, outcome)?;
             }
             (request, Ok(outcome)) => {
                 if let Outcome::TimeLeft { left: Some(left), .. } = outcome {
@@ -156,19 +156,19 @@ impl Call {
                 }
                 let oldest = checks.past.oldest_on(&checks.model, self.route);
                 let checker = reads::ReadChecker { model: &checks.model, caller: self.sender, oldest };
-                checker.on_answer(self.acknowledged, request, outcome)?
+                checker.on_reply(self.acknowledged, request, outcome)?
             }
             (request, Err(code)) => {
                 ensure("an answer fits its request", false, || format!("{request:?} got {code:?}"))?
             }
         }
-        checks.linear.on_answer(self.floor, revision, false)
+        checks.linear.on_reply(self.floor, revision, false)
     }
 
     fn check_write(&self, world: &mut World, answer: &Answer) -> Verdict {
         let checks = &mut world.checks;
-        match checks.transactions.on_answer(self.sender, &self.request, self.committed, answer) {
-            Ok(effects) => checks.linear.on_answer(self.floor, effects[0].revision, effects[0].made_revision)?,
+        match checks.transactions.on_reply(self.sender, &self.request, self.committed, answer) {
+            Ok(effects) => checks.linear.on_reply(self.floor, effects[0].revision, effects[0].made_revision)?,
             Err(violation) => self.check_without_entry(world, answer, violation)?,
         }
         world.tally.count_if(Fault::EndedLeaseRefused, *answer == Err(ErrorCode::LeaseExpired));
@@ -194,7 +194,7 @@ impl Call {
             return Ok(());
         };
         world.tally.count(if answer.is_ok() { Fault::KeptWithoutEntry } else { Fault::RefusedWithoutEntry });
-        world.checks.linear.on_answer(self.floor, revision, false)
+        world.checks.linear.on_reply(self.floor, revision, false)
     }
 
     /// The lifetime that `answer` acknowledges.

@@ -29,7 +29,7 @@ impl Behaviour for Counter {
         }
     }
 
-    fn on_answer(&mut self, world: &mut World, call: &Call, answer: &Answer) -> Result<Time, Violation> {
+    fn on_reply(&mut self, world: &mut World, call: &Call, answer: &Answer) -> Result<Time, Violation> {
         if let Ok(Outcome::Routine(read)) = answer
             && call.request == read_counter()
         {

@@ -81,7 +81,7 @@ impl Behaviour for Filler {
         Transaction::new().then(Action::DeleteRange(KeyRange::prefix(BULK_PREFIX))).into()
     }
 
-    fn on_answer(&mut self, world: &mut World, call: &Call, _: &Answer) -> Result<Time, Violation> {
+    fn on_reply(&mut self, world: &mut World, call: &Call, _: &Answer) -> Result<Time, Violation> {
         Ok(match &call.request {
             Request::Transaction(transaction) if transaction.lone_range_delete().is_none() => {
                 world.random.below(100 * MILLI)

@@ -47,7 +47,7 @@ impl Behaviour for LongEntryClient {
         }
     }
 
-    fn on_answer(&mut self, world: &mut World, _: &Call, answer: &Answer) -> Result<Time, Violation> {
+    fn on_reply(&mut self, world: &mut World, _: &Call, answer: &Answer) -> Result<Time, Violation> {
         let Some((task, round)) = self.current_task(world).zip(world.course.long_entry.as_mut()) else { return Ok(0) };
         match task {
             LongEntryTask::KeepUntilEnd(id) => {

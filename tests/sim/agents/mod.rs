@@ -22,7 +22,7 @@ use raftkv_api::ReadBy;
 
 use self::administrator::Administrator;
 use self::backup::Backup;
-use self::call::{AnswerKind, Call};
+use self::call::{Call, ReplyKind};
 use self::counter::Counter;
 pub use self::etcd::{EtcdAgent, EtcdLedger, FIRST_ETCD_AGENT};
 use self::filler::Filler;
@@ -44,7 +44,7 @@ trait Behaviour {
     fn request(&mut self, world: &mut World) -> Request;
 
     /// Takes an answer of the store, and returns the pause before the next request.
-    fn on_answer(&mut self, world: &mut World, call: &Call, answer: &Answer) -> Result<Time, Violation>;
+    fn on_reply(&mut self, world: &mut World, call: &Call, answer: &Answer) -> Result<Time, Violation>;
 
     /// `None`: any node will do.
     fn wanted_node(&self, _world: &mut World) -> Option<usize> {
@@ -152,20 +152,20 @@ impl FrameAgent {
         self.call = Some(call);
     }
 
-    fn on_answer(&mut self, world: &mut World, answer: &Answer) -> Verdict {
+    fn on_reply(&mut self, world: &mut World, answer: &Answer) -> Verdict {
         let call = self.call.take().expect("a node answers each request once");
         match call.classify(world, answer, self.behaviour.certificate())? {
-            AnswerKind::Unknown => self.retry_later(world),
-            AnswerKind::Refusal => {
+            ReplyKind::Unknown => self.retry_later(world),
+            ReplyKind::Refusal => {
                 if *answer == Err(ErrorCode::NoSpace) {
                     self.behaviour.on_no_space();
                 }
                 world.checks.transactions.on_refused(call.sender, &call.request)?;
                 self.retry_later(world);
             }
-            AnswerKind::OfStore => {
+            ReplyKind::OfStore => {
                 self.behaviour.check(world, &call, answer)?;
-                let pause = self.behaviour.on_answer(world, &call, answer)?;
+                let pause = self.behaviour.on_reply(world, &call, answer)?;
                 world.set_timer(Timer::Agent(self.who), pause);
             }
         }
@@ -192,7 +192,7 @@ impl EventHandler for FrameAgent {
         if let Ok(outcome) = &mut answer {
             self.behaviour.complete_outcome(outcome);
         }
-        self.on_answer(world, &answer.map_err(|error| error.code))
+        self.on_reply(world, &answer.map_err(|error| error.code))
     }
 
     fn on_node_started(&mut self, world: &mut World, at: usize) {

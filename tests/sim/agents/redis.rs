@@ -4,7 +4,7 @@
 //! previous command. These agents send at the same moments. So their scripts see each other's pending effects, and their plain writes
 //! make scripts fail. The scripts are no Lua, but lists of commands for `node::scripts::NoLua`.
 
-use super::{AGENTS_USER, AnswerKind, Call, EventHandler, FIRST_AGENT};
+use super::{AGENTS_USER, Call, EventHandler, FIRST_AGENT, ReplyKind};
 use crate::checkers::order::Order;
 use crate::checkers::scripts::{COUNTER, LAST_TAG};
 use crate::prelude::*;
@@ -147,15 +147,15 @@ impl RedisConnection {
         }
         let answer = code_of(reply).map_or_else(|| Ok(Outcome::Script(reply.to_string().into())), Err);
         let revisions = match (call.classify(world, &answer, Some(AGENTS_USER))?, &awaited) {
-            (AnswerKind::Unknown, _) => return Ok(()),
-            (AnswerKind::Refusal, AwaitedReply::Raised(_, tag)) => return world.checks.scripts.on_refused(tag),
-            (AnswerKind::OfStore, AwaitedReply::Raised(_, tag)) => {
+            (ReplyKind::Unknown, _) => return Ok(()),
+            (ReplyKind::Refusal, AwaitedReply::Raised(_, tag)) => return world.checks.scripts.on_refused(tag),
+            (ReplyKind::OfStore, AwaitedReply::Raised(_, tag)) => {
                 world.tally.count(Fault::ScriptAnswered);
                 let number =
                     reply.strip_prefix("*2\r\n:").and_then(|rest| rest.strip_suffix("\r\n+OK\r\n")?.parse().ok());
                 vec![(world.checks.scripts.on_raised(tag, number.unwrap_or(0))?, true)]
             }
-            (AnswerKind::OfStore, AwaitedReply::Modelled(_, write)) if answer.is_ok() => {
+            (ReplyKind::OfStore, AwaitedReply::Modelled(_, write)) if answer.is_ok() => {
                 explain(world, call, |result| write(result) == reply)
             }
             (kind, _) => return check_error(world, call, kind, &answer),
@@ -167,14 +167,14 @@ impl RedisConnection {
         })?;
         let (revision, is_new) = *earliest.expect("that was checked");
         self.order.on_revision(revision, is_new)?;
-        world.checks.linear.on_answer(call.floor, revision, is_new)
+        world.checks.linear.on_reply(call.floor, revision, is_new)
     }
 }
 
-fn check_error(world: &mut World, call: &Call, kind: AnswerKind, answer: &Answer) -> Verdict {
+fn check_error(world: &mut World, call: &Call, kind: ReplyKind, answer: &Answer) -> Verdict {
     match (&call.request, kind) {
         (Request::Write(Operation::Put { value, .. }), _) => world.checks.refused.push(value.clone()),
-        (request, AnswerKind::Refusal) => world.checks.transactions.on_refused(call.sender, request)?,
+        (request, ReplyKind::Refusal) => world.checks.transactions.on_refused(call.sender, request)?,
         _ => call.check(world, answer)?,
     }
     Ok(())

@@ -18,7 +18,7 @@ impl Behaviour for SteadyHolder {
         Request::Lease(self.lease.map_or(LeaseCommand::Grant { ttl: TTL }, |(id, _)| LeaseCommand::Keep(id)))
     }
 
-    fn on_answer(&mut self, world: &mut World, call: &Call, answer: &Answer) -> Result<Time, Violation> {
+    fn on_reply(&mut self, world: &mut World, call: &Call, answer: &Answer) -> Result<Time, Violation> {
         let (now, ttl) = (world.clocks.fastest(world.now), TTL.as_nanos() as Time);
         let holders = &world.checks.holders;
         let Some((Mortal::Lease(id), _)) = call.promise(answer) else {

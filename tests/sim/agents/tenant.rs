@@ -33,7 +33,7 @@ impl Behaviour for Tenant {
         }
     }
 
-    fn on_answer(&mut self, world: &mut World, call: &Call, answer: &Answer) -> Result<Time, Violation> {
+    fn on_reply(&mut self, world: &mut World, call: &Call, answer: &Answer) -> Result<Time, Violation> {
         match answer {
             Ok(Outcome::Lease { result: LeaseResult::Granted(id), .. }) => self.lease = Some(*id),
             Ok(Outcome::Lease { result: LeaseResult::Kept { .. }, .. }) => world.tally.count(Fault::LeaseKept),

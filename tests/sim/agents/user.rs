@@ -188,7 +188,7 @@ impl Behaviour for UserAgent {
         }
     }
 
-    fn on_answer(&mut self, world: &mut World, call: &Call, answer: &Answer) -> Result<Time, Violation> {
+    fn on_reply(&mut self, world: &mut World, call: &Call, answer: &Answer) -> Result<Time, Violation> {
         match call.request {
             Request::Login(_) => self.on_login(world, call, answer)?,
             Request::WatchSet(_) => self.set.check_answer(world, call, answer)?,

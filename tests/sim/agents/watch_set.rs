@@ -48,7 +48,7 @@ impl CheckedSet {
             self.watches.insert(id, watch);
         }
         call.check_allowed(world, Revision::ZERO)?;
-        world.checks.linear.on_answer(call.floor, *revision, false)
+        world.checks.linear.on_reply(call.floor, *revision, false)
     }
 
     fn on_page(&mut self, world: &mut World, call: &Call, page: &WatchSetPage) -> Verdict {

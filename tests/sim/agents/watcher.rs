@@ -23,7 +23,7 @@ impl Behaviour for LaggardWatcher {
         cursor.request(Duration::from_millis(world.random.within(100, 3000)))
     }
 
-    fn on_answer(&mut self, world: &mut World, call: &Call, answer: &Answer) -> Result<Time, Violation> {
+    fn on_reply(&mut self, world: &mut World, call: &Call, answer: &Answer) -> Result<Time, Violation> {
         let (mut cursor, mut delivery) = self.watch.take().expect("the watch has sent the poll");
         if let Ok(Outcome::Changes { revision, page }) = answer {
             delivery.on_page(&world.checks.model, call.floor, page)?;

@@ -19,7 +19,7 @@ impl Linear {
         self.answered
     }
 
-    pub fn on_answer(&mut self, floor: Revision, revision: Revision, is_write: bool) -> Verdict {
+    pub fn on_reply(&mut self, floor: Revision, revision: Revision, is_write: bool) -> Verdict {
         self.answered = self.answered.max(revision);
         let holds = if is_write { revision > floor } else { revision >= floor };
         ensure("linearizability", holds, || {

@@ -18,7 +18,7 @@ impl Order {
     }
 
     /// `wanted` is the request whose answer is due.
-    pub fn on_answer(&self, wanted: Option<u64>, found: u64) -> Verdict {
+    pub fn on_reply(&self, wanted: Option<u64>, found: u64) -> Verdict {
         ensure(PROPERTY, wanted == Some(found), || {
             format!("the answer to request {found} came when the answer to {wanted:?} was due")
         })

@@ -87,7 +87,7 @@ impl Past {
     }
 
     /// `floor`: the highest revision that any client knew when the read began.
-    pub fn on_answer(
+    pub fn on_reply(
         &self,
         model: &Model,
         request: &Request,

@@ -22,7 +22,7 @@ pub struct ReadChecker<'a> {
 }
 
 impl ReadChecker<'_> {
-    pub fn on_answer(&self, since: LogIndex, request: &Request, outcome: &Outcome) -> Verdict {
+    pub fn on_reply(&self, since: LogIndex, request: &Request, outcome: &Outcome) -> Verdict {
         let revision = super::replies::revision_of(outcome);
         let mut states = self.model.states_since(since).iter().filter(|state| Some(state.revision) == revision);
         let is_explained = states.any(|state| match (request, outcome) {

@@ -51,7 +51,7 @@ impl Replies {
     }
 
     /// Compares the answer to `asked` with the log, at the revision that the answer names.
-    pub fn on_answer(&self, model: &Model, asked: &Request, outcome: &Outcome) -> Verdict {
+    pub fn on_reply(&self, model: &Model, asked: &Request, outcome: &Outcome) -> Verdict {
         let revision = revision_of(outcome).unwrap_or_default();
         ensure(PROPERTY, revision <= model.revision(), || {
             format!("{outcome:?} is of a revision that is not committed")

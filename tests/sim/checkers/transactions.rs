@@ -104,7 +104,7 @@ impl Transactions {
 
     /// Returns the copies that explain `answer`: at least one, in the order of the log. `committed` was the last
     /// committed entry when the client sent `request`.
-    pub fn on_answer(
+    pub fn on_reply(
         &mut self,
         sender: Caller,
         request: &Request,

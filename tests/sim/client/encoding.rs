@@ -4,7 +4,7 @@ use super::{Client, Speech};
 use crate::prelude::*;
 
 /// Takes the next complete answer from `input`, with the number of its request.
-pub fn take_frame(input: &mut BytesMut) -> Option<(u64, raftkv_api::Answer)> {
+pub fn take_frame(input: &mut BytesMut) -> Option<(u64, raftkv_api::ReplyResult)> {
     let (number, reply) = raftkv_wire::take_reply(input, &mut None).expect("a node sends intact answers")?;
     Some((number, reply.result))
 }

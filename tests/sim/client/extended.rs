@@ -91,8 +91,8 @@ impl World {
     }
 
     fn on_extended_write(&mut self, who: usize, asked: &Asked, answer: &Answer) -> Verdict {
-        let effects = self.checks.transactions.on_answer(UNLIMITED, &asked.request, asked.committed, answer)?;
-        self.checks.linear.on_answer(asked.floor, effects[0].revision, effects[0].made_revision)?;
+        let effects = self.checks.transactions.on_reply(UNLIMITED, &asked.request, asked.committed, answer)?;
+        self.checks.linear.on_reply(asked.floor, effects[0].revision, effects[0].made_revision)?;
         // Among several copies with the same answer, the copy of this connection is unknown.
         if let [effect] = effects[..] {
             self.clients[who].order.on_revision(effect.revision, effect.made_revision)?;
@@ -106,20 +106,20 @@ impl World {
         let floor = asked.floor.max(self.clients[who].order.revision());
         let conn = self.clients[who].conn.expect("the answer has come through the open connection");
         let route = Route { at: self.conns[conn].at, sent_at: asked.at };
-        self.checks.past.on_answer(&self.checks.model, &asked.request, route, floor, answer)?;
+        self.checks.past.on_reply(&self.checks.model, &asked.request, route, floor, answer)?;
         self.tally.count_if(Fault::PastRead, answer.is_ok() && revision < floor);
         self.tally.count_if(Fault::PastTrimmed, *answer == Err(ErrorCode::RevisionCompacted));
         // The client now knows that this revision exists.
-        if answer.is_ok() { self.checks.linear.on_answer(Revision::ZERO, revision, false) } else { Ok(()) }
+        if answer.is_ok() { self.checks.linear.on_reply(Revision::ZERO, revision, false) } else { Ok(()) }
     }
 
     fn on_scan(&mut self, who: usize, asked: &Asked, answer: &Answer) -> Verdict {
         let outcome = answer.as_ref().expect("the store refuses no scan of its current state");
         let revision = revision_of(outcome).unwrap_or_default();
         self.tally.count(Fault::Scanned);
-        self.checks.replies.on_answer(&self.checks.model, &asked.request, outcome)?;
+        self.checks.replies.on_reply(&self.checks.model, &asked.request, outcome)?;
         self.clients[who].order.on_revision(revision, false)?;
-        self.checks.linear.on_answer(asked.floor, revision, false)
+        self.checks.linear.on_reply(asked.floor, revision, false)
     }
 }
 

@@ -135,7 +135,7 @@ impl World {
         };
         connection.input.extend_from_slice(bytes);
         while let Some((number, answer)) = take_frame(&mut connection.input) {
-            connection.order.on_answer(connection.unanswered.front().map(|(wanted, ..)| *wanted), number)?;
+            connection.order.on_reply(connection.unanswered.front().map(|(wanted, ..)| *wanted), number)?;
             self.on_greedy_answer(&mut connection, answer)?;
         }
         self.greedy.connections.insert(conn, connection);
@@ -143,7 +143,7 @@ impl World {
         Ok(())
     }
 
-    fn on_greedy_answer(&mut self, connection: &mut GreedyConnection, answer: raftkv_api::Answer) -> Verdict {
+    fn on_greedy_answer(&mut self, connection: &mut GreedyConnection, answer: raftkv_api::ReplyResult) -> Verdict {
         let (_, request, floor) = connection.unanswered.pop_front().expect("the caller has checked the number");
         match (request, answer) {
             (Request::Write(Operation::Put { value, .. }), Err(error)) if error.code.applied() == Applied::No => {
@@ -154,9 +154,9 @@ impl World {
             (request, Ok(outcome)) => {
                 self.tally.count(Fault::GreedyAnswered);
                 let revision = revision_of(&outcome).unwrap_or_default();
-                self.checks.replies.on_answer(&self.checks.model, &request, &outcome)?;
+                self.checks.replies.on_reply(&self.checks.model, &request, &outcome)?;
                 connection.order.on_revision(revision, request.is_write())?;
-                self.checks.linear.on_answer(floor, revision, request.is_write())
+                self.checks.linear.on_reply(floor, revision, request.is_write())
             }
         }
     }

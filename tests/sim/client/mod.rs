@@ -331,17 +331,17 @@ impl World {
                 while self.clients[who].conn == Some(conn)
                     && let Some((number, answer)) = self.clients[who].take_answer()
                 {
-                    self.on_answer(who, number, answer)?;
+                    self.on_reply(who, number, answer)?;
                 }
                 Ok(())
             }
         }
     }
 
-    fn on_answer(&mut self, who: usize, number: Option<u64>, answer: Answer) -> Verdict {
+    fn on_reply(&mut self, who: usize, number: Option<u64>, answer: Answer) -> Verdict {
         let client = &mut self.clients[who];
         let wanted = client.asked.front().map(|asked| asked.number);
-        client.order.on_answer(wanted, number.or(wanted).unwrap_or_default())?;
+        client.order.on_reply(wanted, number.or(wanted).unwrap_or_default())?;
         let Some(asked) = client.asked.pop_front() else {
             let what = format!("client {who} got an answer without a request");
             return Err(Violation { property: "order within a connection", what });
@@ -364,7 +364,7 @@ impl World {
         {
             // The search for an order knows only whole pages.
             self.checks.history.fail(id, self.now);
-            return self.checks.replies.on_answer(&self.checks.model, &asked.request, outcome);
+            return self.checks.replies.on_reply(&self.checks.model, &asked.request, outcome);
         }
         if is_extended(&asked.request) {
             self.on_extended_answer(who, asked, &answer)?;
@@ -413,9 +413,9 @@ impl World {
             let stated = revision_of(&outcome).unwrap_or_default();
             revision = Some(stated.0);
             let is_write = asked.is_write();
-            self.checks.replies.on_answer(&self.checks.model, asked, &outcome)?;
+            self.checks.replies.on_reply(&self.checks.model, asked, &outcome)?;
             self.clients[who].order.on_revision(stated, is_write)?;
-            self.checks.linear.on_answer(floor, stated, is_write)?;
+            self.checks.linear.on_reply(floor, stated, is_write)?;
         }
         if let Outcome::Keys { keys, more, .. } = &mut outcome
             && let Request::List { limit, .. } = asked

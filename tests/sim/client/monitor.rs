@@ -56,7 +56,7 @@ pub struct Findings {
 }
 
 impl NodeAnswers {
-    fn take_answers(&mut self) {
+    fn take_replies(&mut self) {
         while let Some((_, answer)) = take_frame(&mut self.input) {
             self.unanswered -= 1;
             match answer {
@@ -151,7 +151,7 @@ impl World {
         };
         if let SocketInput::Bytes(bytes) = received {
             node.input.extend_from_slice(bytes);
-            node.take_answers();
+            node.take_replies();
         } else {
             node.unanswered = 0;
         }

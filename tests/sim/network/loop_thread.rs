@@ -154,7 +154,7 @@ fn on_step(step: LoopStep<'_>) {
         LoopStep::ReadInRound => emit(FromLoop::Counted(Fault::ReadByLoop)),
         LoopStep::ClosedWhileWaiting => emit(FromLoop::Counted(Fault::ClosedWhileWaiting)),
         // All nodes run today's code. An older program would announce its own level, and would take a hold for the peer's level.
-        LoopStep::HelloAnswered(reply) => CONTEXT.with_borrow(|context| {
+        LoopStep::HelloReplied(reply) => CONTEXT.with_borrow(|context| {
             let hold = reply.from.hold.take_if(|_| context.own_level < PEER_PROTOCOL_LEVEL);
             reply.from.level = hold.map_or(context.levels[slot_of(reply.from.id)], |hold| hold.level);
         }),

@@ -186,7 +186,7 @@ impl PressureClient {
             Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
             Err(error) => return Err(error.to_string()),
         }
-        self.answered_calls += self.conversation.take_answers()?;
+        self.answered_calls += self.conversation.take_replies()?;
         if self.group.behavior == Behavior::Timed && self.answered_calls == self.begun_calls {
             self.call_at = now + TIMED_CALL_PAUSE;
         }

@@ -80,7 +80,7 @@ impl Conversation {
         self.http2.begin(2 * self.calls - 1, "/etcdserverpb.Watch/Watch", &[]);
     }
 
-    /// Reads an absent key in gRPC. Its answer does not count in [`Conversation::take_answers`].
+    /// Reads an absent key in gRPC. Its answer does not count in [`Conversation::take_replies`].
     pub fn send_small_call(&mut self) {
         self.calls += 1;
         self.small_call = Some(2 * self.calls - 1);
@@ -144,7 +144,7 @@ impl Conversation {
     }
 
     /// Takes the complete answers off the input, and returns their number. The error describes a call that has failed.
-    pub fn take_answers(&mut self) -> Result<usize, String> {
+    pub fn take_replies(&mut self) -> Result<usize, String> {
         if self.protocol == Protocol::Grpc {
             return self.take_grpc_answers();
         }

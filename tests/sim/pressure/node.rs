@@ -13,7 +13,7 @@ use raftkv_base::limits::ETCD_LEVEL;
 use raftkv_http::{Site, open_connection, port_limits};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{FromNet, KnownMembers, Origin, Outbox, PeerCredit, ToNet};
-use raftkv_interthread::reads::{Permit, answer};
+use raftkv_interthread::reads::{Permit, reply};
 use raftkv_net::listening::{ConnectionPool, ListenerSettings};
 use raftkv_net::{BudgetSizing, EvictionCause, Mailbox, Mailboxes, Me, Net, NetConfig, NetLimits};
 use raftkv_threads::Spin;
@@ -89,7 +89,7 @@ fn reply_to(request: &Request, shared: &SharedState) -> Reply {
         Request::Write(_) => put(),
         Request::WriteGroup(group) => Ok(Outcome::WriteGroup(vec![put(); group.len()])),
         _ => {
-            return answer(&Permit::new(shared.served.write().store.view(), Caller::ANONYMOUS, request).unwrap(), None);
+            return reply(&Permit::new(shared.served.write().store.view(), Caller::ANONYMOUS, request).unwrap(), None);
         }
     };
     Reply { result, leader: None }

@@ -235,7 +235,7 @@ impl Link {
             match read {
                 Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
                 Ok(read) => {
-                    self.take_answers(&buffer[..read], answers)?;
+                    self.take_replies(&buffer[..read], answers)?;
                     // A short read has emptied the socket, and an event reports new bytes (epoll(7), on edge-triggered
                     // streams). Another read would find nothing, and its time would count as latency.
                     if read < READ_BYTES && !self.is_ended && !has_more {
@@ -253,7 +253,7 @@ impl Link {
         Ok(true)
     }
 
-    fn take_answers(&mut self, bytes: &[u8], answers: &mut Vec<Answered>) -> io::Result<()> {
+    fn take_replies(&mut self, bytes: &[u8], answers: &mut Vec<Answered>) -> io::Result<()> {
         let broken = |why: String| io::Error::new(ErrorKind::InvalidData, why);
         let unasked = || broken(UNASKED.to_string());
         match &mut self.codec {

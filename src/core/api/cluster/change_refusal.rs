@@ -5,7 +5,7 @@
 //! the usual error with one more field, which older nodes skip.
 
 use crate::monitoring::sentences;
-use crate::{Answer, Error, ErrorCode, Outcome, Request};
+use crate::{Error, ErrorCode, Outcome, ReplyResult, Request};
 
 /// Frames carry these numbers, so they never change. `Display` writes the phrase by which older nodes recognize the reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,7 +74,7 @@ impl RefusedChange {
     }
 
     /// The answer in the form that `request` asks for.
-    pub fn into_answer(self, request: &Request) -> Answer {
+    pub fn into_answer(self, request: &Request) -> ReplyResult {
         if matches!(request, Request::ChangeMembersWithReason { .. }) && ChangeRefusal::refines(self.error.code) {
             Ok(Outcome::ChangeRefused(Box::new(self)))
         } else {

@@ -9,7 +9,8 @@ use super::frame::BadFrame;
 use super::generated::change_members::Kind;
 use super::generated::{self as proto};
 use crate::{
-    Answer, ChangeRefusal, Error, MemberChange, MemberList, MemberRole, MemberStatus, Outcome, RefusedChange, Request,
+    ChangeRefusal, Error, MemberChange, MemberList, MemberRole, MemberStatus, Outcome, RefusedChange, ReplyResult,
+    Request,
 };
 
 pub fn refusal_to_proto(RefusedChange { error, reason }: &RefusedChange) -> proto::ClientResponse {
@@ -18,7 +19,7 @@ pub fn refusal_to_proto(RefusedChange { error, reason }: &RefusedChange) -> prot
 }
 
 /// Without the field `change_refusal`, the answer is the plain `error`.
-pub fn refusal_from_proto(error: Error, change_refusal: Option<u32>) -> Answer {
+pub fn refusal_from_proto(error: Error, change_refusal: Option<u32>) -> ReplyResult {
     let Some(number) = change_refusal.filter(|_| ChangeRefusal::refines(error.code)) else { return Err(error) };
     Ok(Outcome::ChangeRefused(Box::new(RefusedChange { error, reason: ChangeRefusal::from_number(number) })))
 }

@@ -156,7 +156,7 @@ pub fn check_numbered_routine(routine: &Routine) -> Result<(), Error> {
         let message = "a session can't keep the result of a comparison in slices; use no session";
         return Err(Error::new(ErrorCode::BadArguments, message));
     }
-    if demands.answer_bytes + demands.parts * FOUND_OVERHEAD_BYTES > TRANSACTION_ANSWER_BYTES_MAX {
+    if demands.reply_bytes + demands.parts * FOUND_OVERHEAD_BYTES > TRANSACTION_ANSWER_BYTES_MAX {
         let message = format!(
             "the command may read more than the {TRANSACTION_ANSWER_BYTES_MAX} bytes that a session keeps; read one key at \
              most, or use no session"

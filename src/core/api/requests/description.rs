@@ -321,11 +321,11 @@ impl<'a> Description<'a> {
 
     /// The most bytes of keys and values in the answer to a write, a get or a routine.
     #[inline]
-    pub fn answer_bytes_max(self) -> usize {
+    pub fn reply_bytes_max(self) -> usize {
         match self.subject {
             Subject::Value(_) => VALUE_BYTES_MAX,
             Subject::Script(_) => ROUTINE_ANSWER_BYTES_MAX,
-            Subject::Routine(routine) => routine.demands().answer_bytes,
+            Subject::Routine(routine) => routine.demands().reply_bytes,
             Subject::Transaction(transaction) if transaction.reads() => TRANSACTION_ANSWER_BYTES_MAX,
             Subject::Transaction(_)
             | Subject::NoKey
@@ -431,7 +431,7 @@ mod tests {
         let expiring = Transaction::new().then(Action::put_expiring("a", "b", lifetime)).then(Action::get("a"));
         for (write, level) in [(put, TRANSACTIONS_LEVEL), (expiring.into(), EXPIRY_LEVEL)] {
             let numbered = write.clone().numbered(Some(ID));
-            let costs = |it: Description<'_>| (it.answer_bytes_max(), it.turn_share());
+            let costs = |it: Description<'_>| (it.reply_bytes_max(), it.turn_share());
             assert_eq!(numbered.describe().memory_bytes(), write.describe().memory_bytes() + REQUEST_OVERHEAD_BYTES);
             assert_eq!(costs(numbered.describe()), costs(write.describe()));
             assert_eq!(numbered.describe().level(), level);

@@ -162,7 +162,7 @@ impl Error {
 
     /// The answer does not fit the request. A faulty leader can cause this, so it is no assertion.
     #[doc(hidden)]
-    pub fn unexpected_answer() -> Error {
+    pub fn unexpected_reply() -> Error {
         Error::new(ErrorCode::OutcomeUnknown, "the node's answer belongs to another kind of request")
     }
 

@@ -281,7 +281,7 @@ impl ReadBy {
 
 /// A [`Reply`] without its leader.
 #[doc(hidden)]
-pub type Answer = Result<Outcome, Error>;
+pub type ReplyResult = Result<Outcome, Error>;
 
 /// The answer to one request. Each request gets exactly one, and answers have the order of the connection's requests.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -28,7 +28,7 @@ pub struct RoutineBounds {
     pub depth: usize,
     /// In a log entry.
     pub cost_bytes: usize,
-    pub answer_bytes: usize,
+    pub reply_bytes: usize,
     /// New values whose size depends on stored ones.
     pub copied_bytes: usize,
     /// Whether the data may grow.
@@ -69,14 +69,14 @@ impl RoutineBounds {
                 self.parts += conditions.len();
                 conditions.iter().for_each(|condition| self.add_condition(condition));
             }
-            Get(_) => self.answer_bytes += VALUE_BYTES_MAX,
+            Get(_) => self.reply_bytes += VALUE_BYTES_MAX,
             Scan { scan, .. } if scan.range.only_key().is_some() => {
-                self.answer_bytes += scan.range.bytes() + VALUE_BYTES_MAX
+                self.reply_bytes += scan.range.bytes() + VALUE_BYTES_MAX
             }
-            Scan { .. } | Page { .. } => self.answer_bytes += ROUTINE_ANSWER_BYTES_MAX,
+            Scan { .. } | Page { .. } => self.reply_bytes += ROUTINE_ANSWER_BYTES_MAX,
             TimeLeft(_) => self.reads_time = true,
             Lease { .. } | Leases => {
-                (self.reads_time, self.scans, self.answer_bytes) = (true, true, ROUTINE_ANSWER_BYTES_MAX)
+                (self.reads_time, self.scans, self.reply_bytes) = (true, true, ROUTINE_ANSWER_BYTES_MAX)
             }
             Retime { .. } | Copy { .. } | Move { .. } | Splice { .. } => {
                 (self.writes, self.grows) = (true, true);
@@ -107,7 +107,7 @@ impl RoutineBounds {
             }
             DescribeAccess(query) => {
                 self.scans = true;
-                self.answer_bytes += ACCESS_BYTES_MAX;
+                self.reply_bytes += ACCESS_BYTES_MAX;
                 self.cost_bytes += Vec::new().query(query).len();
                 self.require_access(**query == AccessQuery::RedisPrefix);
             }
@@ -116,11 +116,11 @@ impl RoutineBounds {
                 self.require(REDIS_ENVELOPE_VERSION);
             }
             ScanOn { .. } => {
-                self.answer_bytes += ROUTINE_ANSWER_BYTES_MAX;
+                self.reply_bytes += ROUTINE_ANSWER_BYTES_MAX;
                 self.require(REDIS_ENVELOPE_VERSION);
             }
             QueryPast(_) | Survey(_) => {
-                (self.reads_time, self.scans, self.answer_bytes) = (true, true, ROUTINE_ANSWER_BYTES_MAX);
+                (self.reads_time, self.scans, self.reply_bytes) = (true, true, ROUTINE_ANSWER_BYTES_MAX);
                 self.require(PAST_QUERIES_ENVELOPE_VERSION);
             }
             DeleteList(part) => {
@@ -154,7 +154,7 @@ impl RoutineBounds {
             ListLeases { .. } => {
                 self.reads_time = true;
                 self.scans = true;
-                self.answer_bytes += LeasePage::VISITS_MAX * (NAME_BYTES_MAX + FOUND_OVERHEAD_BYTES);
+                self.reply_bytes += LeasePage::VISITS_MAX * (NAME_BYTES_MAX + FOUND_OVERHEAD_BYTES);
                 // A follower must not forward it to an older leader, which would drop the link.
                 self.require(MARKED_LEASES_ENVELOPE_VERSION);
             }
@@ -167,7 +167,7 @@ impl RoutineBounds {
         if let Put { expiry: Expiry::AtMs(_), .. } | Retime { expiry: Expiry::AtMs(_), .. } = instruction {
             self.require(REDIS_ENVELOPE_VERSION);
         }
-        self.answer_bytes = self.answer_bytes.min(ROUTINE_ANSWER_BYTES_MAX);
+        self.reply_bytes = self.reply_bytes.min(ROUTINE_ANSWER_BYTES_MAX);
         instruction.operands(&mut |operand| match operand {
             Operand::Key(bytes) | Operand::Value(bytes) => {
                 self.cost_bytes += bytes.len();

@@ -91,7 +91,7 @@ impl WriteGroup {
             _ => false,
         };
         let is_command = matches!(description.handling, Handling::Write | Handling::UnnumberedWrite);
-        has_kind && is_command && description.answer_bytes_max() == 0
+        has_kind && is_command && description.reply_bytes_max() == 0
     }
 
     /// Adds a simple or compound write. Returns false if the write group is full.

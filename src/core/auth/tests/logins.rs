@@ -37,7 +37,7 @@ impl Node {
         let attempt = LoginAttempt { address, user: user.into(), password: Secret::new(password), stored };
         self.attempts += 1;
         self.logins.add(self.now, attempt, self.attempts, self.now + Duration::from_secs(5));
-        self.verdicts.extend(self.logins.take_answers());
+        self.verdicts.extend(self.logins.take_replies());
         self.attempts
     }
 
@@ -52,7 +52,7 @@ impl Node {
             Some(_) => self.logins.on_result(JobResult::Verified(false)),
             None => {}
         }
-        self.verdicts.extend(self.logins.take_answers());
+        self.verdicts.extend(self.logins.take_replies());
     }
 
     /// Returns the verdict, and the time that it took.

@@ -57,7 +57,7 @@ pub enum ClusterSign {
     /// The same, and its log lists a member with a data directory at this address.
     Lists,
     /// The other node answers at an address in this node's `--peer` or `--join`.
-    Answers,
+    Replies,
     /// The same, and it is a restored cluster of one, or its cluster was running when this node started.
     Serves,
 }
@@ -77,8 +77,8 @@ pub enum DrainCause {
 /// An event for the net thread.
 #[derive(Debug)]
 pub enum ToNet {
-    /// The answer to a `FromNet::Request`. Each request gets exactly one answer. The net thread drops it if the
-    /// connection has closed. `ready`: the time at which the answer was ready, or zero in a node that does not measure.
+    /// The reply to a `FromNet::Request`. Each request gets exactly one reply. The net thread drops it if the
+    /// connection has closed. `ready`: the time at which the reply was ready, or zero in a node that does not measure.
     Reply { origin: Origin, reply: Reply, ready: Moment },
     /// A message for the peer `message.to`. The net thread drops it if the link is down or its queue is full. Consensus
     /// learns that from `FromNet::LinkDown`.
@@ -110,7 +110,7 @@ pub enum ToNet {
     SetMembers { members: KnownMembers },
     /// This node has learned its cluster id from the first entry of the log. Later handshakes contain the id.
     SetClusterId { cluster: ClusterId },
-    /// Stop accepting and reading, write the answers that are there, then end the loop.
+    /// Stop accepting and reading, write the replies that are there, then end the loop.
     Stop,
     /// This watch engine has new signals in the [`WatchIndex`](crate::watch_index::WatchIndex).
     WatchSignal(EngineId),
@@ -136,7 +136,7 @@ pub enum FromNet {
         if_not_leading: IfNotLeading,
         handed_on: Moment,
     },
-    /// A watch engine serves this poll while the access rules are on trial. Consensus sends no answer. It only audits
+    /// A watch engine serves this poll while the access rules are on trial. Consensus sends no reply. It only audits
     /// the poll if the caller lacks a right.
     PollInTrial {
         origin: Origin,

@@ -1,4 +1,4 @@
-//! Where a request comes from, so that its answer finds the way back.
+//! Where a request comes from, so that its reply finds the way back.
 
 use std::net::{IpAddr, Ipv6Addr};
 
@@ -6,7 +6,7 @@ use raftkv_api::access::Caller;
 
 use crate::charge::Charge;
 
-/// Identifies one connection within its event loop. Each use of a slot has a new generation, so that an answer to a closed
+/// Identifies one connection within its event loop. Each use of a slot has a new generation, so that a reply to a closed
 /// connection never reaches the next connection in the same slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId {
@@ -39,7 +39,7 @@ impl LoopId {
     pub const FIRST_OF_HTTP: LoopId = LoopId(128);
 }
 
-/// The receiver of an answer. Consensus keeps the order of requests with the same address.
+/// The receiver of a reply. Consensus keeps the order of requests with the same address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ReplyAddress {
     /// An ordered connection, or an embedded client.
@@ -47,7 +47,7 @@ pub enum ReplyAddress {
     /// The calls of multiplexed connections that share one request.
     Multiplexed(LoopId, RequestHandle),
     /// The reads that a loop holds until consensus confirms this node's state. Consensus must not forward the request,
-    /// because another node's answer says nothing about this node's state.
+    /// because another node's reply says nothing about this node's state.
     Confirmation(LoopId),
 }
 
@@ -74,19 +74,19 @@ impl ReplyAddress {
 
 const _: () = assert!(size_of::<Origin>() <= 64, "each layer copies the origin of each request");
 
-/// The address for a request's answer, and the request's position among the requests with that address.
+/// The address for a request's reply, and the request's position among the requests with that address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Origin {
     pub address: ReplyAddress,
     pub sequence: u64,
     /// The number of the client's requests that the net thread has joined into this one, or 1.
     pub requests: u32,
-    /// For an ordered connection: the number that the node's limit on open requests has counted for them. The answer gives it back.
+    /// For an ordered connection: the number that the node's limit on open requests has counted for them. The reply gives it back.
     pub admitted: u16,
     pub requester: Requester,
     pub in_flight: InFlightId,
     pub charge: Charge,
-    /// The request is a read between writes of its connection, and the later writes don't wait for its answer. It travels like a write.
+    /// The request is a read between writes of its connection, and the later writes don't wait for its reply. It travels like a write.
     pub is_interleaved: bool,
 }
 

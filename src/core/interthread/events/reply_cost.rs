@@ -1,4 +1,4 @@
-//! The memory that an answer holds while it waits for its client.
+//! The memory that a reply holds while it waits for its client.
 
 use bytes::Bytes;
 use raftkv_api::{ActionResult, Change, Error, Outcome, Reply, ScanPage, TransactionResult};
@@ -33,7 +33,7 @@ pub fn result_cost_bytes(result: &Result<Outcome, Error>) -> usize {
         Ok(Outcome::WatchSet { page, .. }) => page.cost_bytes(),
         Ok(Outcome::Transaction(result)) => result_held_bytes(result),
         Ok(Outcome::Routine(result)) => result.returned.read_bytes(),
-        Ok(Outcome::Script(answer)) => answer.len(),
+        Ok(Outcome::Script(reply)) => reply.len(),
         Ok(Outcome::Latency(latency)) => size_of_val(&latency.stages[..]),
         Ok(Outcome::Load(load)) => {
             let histograms = load.samples.iter().flat_map(|sample| [&sample.read_latency, &sample.write_latency]);
@@ -76,10 +76,10 @@ mod tests {
 
     use super::*;
 
-    /// Otherwise, a client that does not read its answers could exceed its limit by far, with long keys and short
+    /// Otherwise, a client that does not read its replies could exceed its limit by far, with long keys and short
     /// values.
     #[test]
-    fn an_answer_costs_all_its_memory_including_the_key() {
+    fn a_reply_costs_all_its_memory_including_the_key() {
         let revision = Revision(1);
         let value = RecordMaker::default().create(&[b'k'; 4096], b"v", revision).into();
         let found = Some(Found { value, create_revision: revision, mod_revision: revision, version: 1 });

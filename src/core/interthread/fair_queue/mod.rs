@@ -14,7 +14,7 @@
 //! | such a *fresh* child is served | the virtual time advances by one share of the cost, so a stream of new children starves nobody |
 //! | a round of services ends | the virtual time rises to the earliest start; idle children without debt are dropped |
 //!
-//! With a *quantum*, one service takes a *batch*: several items of a connection, up to that cost. Their answers then
+//! With a *quantum*, one service takes a *batch*: several items of a connection, up to that cost. Their replies then
 //! share system calls. The finish of such a connection counts the whole batch, so that several small items of another
 //! connection pass it.
 //!

@@ -2,7 +2,7 @@
 //!
 //! | memory | cause | bound |
 //! |---|---|---|
-//! | *gathered* | a list has a reference to each record of its answer, and copies of some past versions | a share of the node's memory; further lists wait |
+//! | *gathered* | a list has a reference to each record of its reply, and copies of some past versions | a share of the node's memory; further lists wait |
 //! | *kept* | these references keep records alive that the store has dropped or moved | consensus ends lists: see [`OpenLists::review`] |
 //!
 //! A loop does not run a call whose client reads nothing, so that call could not free its records. A list therefore *parks* its

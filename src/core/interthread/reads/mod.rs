@@ -5,20 +5,20 @@
 //! | `served` | the applied state, which other threads may read while this node holds a lease |
 //! | `sharded_lock` | the lock of that state |
 //! | `permit` | the check of permissions before each read |
-//! | `answer` | answers one read from a view of the store |
+//! | `reply` | answers one read from a view of the store |
 //! | `refusals` | the sentences for the store's errors |
 //! | `samples` | the keys of some recent reads |
 
-mod answer;
 mod permit;
 mod refusals;
+mod reply;
 mod samples;
 mod served;
 mod sharded_lock;
 
-pub use answer::answer;
 pub use permit::{CallerView, Permit};
 pub use refusals::{of_refusal, of_routine, revision_error, routine_error};
+pub use reply::reply;
 pub use samples::ReadSamples;
 pub use served::{AppliedState, Served, Unconfirmed};
 pub use sharded_lock::{ShardKey, WriteGuard};

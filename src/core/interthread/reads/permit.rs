@@ -48,7 +48,7 @@ pub struct CallerView<'a> {
     view: View<'a>,
     /// `None`: the caller may do each read without consensus.
     authorizer: Option<Authorizer<'a>>,
-    /// This node. Answers name it as the leader, because only a leader holds a lease.
+    /// This node. Replies name it as the leader, because only a leader holds a lease.
     pub leader: Option<&'a Leader>,
 }
 
@@ -82,9 +82,9 @@ impl<'a> CallerView<'a> {
     }
 
     /// Answers `request`, which must be a short read. `None`: consensus must answer it.
-    pub fn answer(&self, request: &Request, leader: Option<&Leader>) -> Option<Reply> {
+    pub fn reply(&self, request: &Request, leader: Option<&Leader>) -> Option<Reply> {
         let listed_owner = self.authorizer.as_ref().and_then(Authorizer::listed_owner);
         let permit = self.passes(request).then_some(Permit { view: self.view, read: request, listed_owner })?;
-        Some(super::answer(&permit, leader.cloned()))
+        Some(super::reply(&permit, leader.cloned()))
     }
 }

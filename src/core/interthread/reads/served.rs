@@ -26,7 +26,7 @@
 //! - The second load is needed because a node can lose its lead before the lease ends. It withdraws the published end
 //!   before its vote can help another node.
 //!
-//! The time between step 5 and the answer does not matter. But the clock must be sampled after the lock was taken.
+//! The time between step 5 and the reply does not matter. But the clock must be sampled after the lock was taken.
 //! After an earlier sample, the process could stall for longer than any lease, and then read an old state.
 //!
 //! The lock gives all the memory ordering that this needs. A reader that holds it sees all earlier changes of the
@@ -72,7 +72,7 @@ pub struct Served {
 #[derive(Debug, Default)]
 pub struct AppliedState {
     pub store: Store,
-    /// This node's id and address. Answers name it as the leader, because only a leader holds a lease.
+    /// This node's id and address. Replies name it as the leader, because only a leader holds a lease.
     pub me: Option<Leader>,
 }
 
@@ -321,11 +321,11 @@ impl Served {
     }
 
     /// Executes and confirms one read, for an embedded client. `None`: it is no short read, or the node holds no lease.
-    pub fn answer(&self, request: &Request, clock: fn() -> Moment) -> Option<Reply> {
+    pub fn reply(&self, request: &Request, clock: fn() -> Moment) -> Option<Reply> {
         if !request.describe().is_short_read() {
             return None;
         }
-        let reply = self.read(Caller::NODE, |view| view.answer(request, view.leader))?;
+        let reply = self.read(Caller::NODE, |view| view.reply(request, view.leader))?;
         self.confirm(reply, clock())
     }
 
@@ -377,7 +377,7 @@ mod tests {
     }
 
     fn read(served: &Served) -> Option<Unconfirmed<Reply>> {
-        served.read(Caller::ANONYMOUS, |view| view.answer(&get(), None))
+        served.read(Caller::ANONYMOUS, |view| view.reply(&get(), None))
     }
 
     fn value(reply: &Reply) -> &[u8] {
@@ -446,7 +446,7 @@ mod tests {
         served.publish(Some(Moment(100)));
         let ask = |revision| {
             let request = Request::Get { key: "k".into(), revision: Some(revision) };
-            served.answer(&request, || Moment(99)).expect("there is a lease")
+            served.reply(&request, || Moment(99)).expect("there is a lease")
         };
         assert_eq!(value(&ask(Revision(100))), b"v");
         let refused = ask(Revision(99)).result.expect_err("the value has not changed since, but nobody knows that");
@@ -458,7 +458,7 @@ mod tests {
         let served = served();
         served.publish(Some(Moment(100)));
         let list = |limit| Request::List { prefix: "".into(), after: None, limit, revision: None };
-        assert!(served.answer(&list(10), || Moment(99)).is_some());
+        assert!(served.reply(&list(10), || Moment(99)).is_some());
         for request in [
             list(0),
             list(1 << 20),
@@ -471,7 +471,7 @@ mod tests {
             Request::Storage,
             Request::Report,
         ] {
-            assert!(served.answer(&request, || Moment(99)).is_none(), "{request:?}");
+            assert!(served.reply(&request, || Moment(99)).is_none(), "{request:?}");
         }
     }
 }

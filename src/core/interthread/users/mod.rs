@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use raftkv_api::access::AccessMode;
-use raftkv_api::{Answer, Error, ErrorCode};
+use raftkv_api::{Error, ErrorCode, ReplyResult};
 
 use super::SharedState;
 
@@ -33,7 +33,7 @@ pub enum UsersState {
 pub struct PublishedUsersState(AtomicU8);
 
 impl PublishedUsersState {
-    /// The inbox of a reader orders this store before the answers of the turn.
+    /// The inbox of a reader orders this store before the replies of the turn.
     pub fn set(&self, state: UsersState) {
         if self.get() != state {
             self.0.store(state as u8, Ordering::Relaxed);
@@ -52,9 +52,9 @@ pub fn may_lack_users() -> Error {
     Error::new(ErrorCode::NoLeader, message)
 }
 
-/// Succeeds if the node has each change of the users that was acknowledged before the read with this `answer`.
-pub fn check_users_confirmed(shared: &SharedState, answer: Answer) -> Result<(), Error> {
-    match answer {
+/// Succeeds if the node has each change of the users that was acknowledged before the read with this `reply`.
+pub fn check_users_confirmed(shared: &SharedState, reply: ReplyResult) -> Result<(), Error> {
+    match reply {
         Err(error) if error.code != ErrorCode::LoginRequired => Err(error),
         // The leader has refused the read, by rules that this node lacks.
         Err(_) if shared.served.access_mode() != AccessMode::On => Err(may_lack_users()),

@@ -80,7 +80,7 @@ impl Store {
     fn answer_reads_at(&mut self, position: usize, reads: &mut dyn ReadsBetweenCommands) -> Option<usize> {
         while reads.next_position()? == position {
             self.settle();
-            reads.answer_next(self.view());
+            reads.reply_to_next(self.view());
         }
         reads.next_position()
     }

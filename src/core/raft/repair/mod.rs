@@ -342,7 +342,7 @@ impl Raft {
 
     /// Asks the next peer for missing entries. If none are missing, asks the leader for the end of its log.
     pub(super) fn maybe_ask_for_repair(&mut self, now: Moment, out: &mut Outputs) {
-        let is_awaited = |due| !self.is_answer_overdue(now, due);
+        let is_awaited = |due| !self.is_reply_overdue(now, due);
         if !self.repair.suspect || self.repair.answer_due.is_some_and(is_awaited) || mutant(Guard::MissingAskedFor) {
             return;
         }

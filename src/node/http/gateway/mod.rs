@@ -22,10 +22,10 @@ use raftkv_base::limits::{ENCODED_BYTES_TARGET, GATEWAY_OPERATIONS_MAX};
 use raftkv_base::{Moment, lowered};
 use raftkv_etcd::schema::SCHEMA;
 use raftkv_etcd::{
-    Answer, Call, CallError, CallHost, CallOptions, CallProgress, CallShape, ClientLibrary, Dialect, ETCD_VERSION,
-    Method, PREFIX_BYTES,
+    Call, CallError, CallHost, CallOptions, CallProgress, CallShape, ClientLibrary, Dialect, ETCD_VERSION, Method,
+    PREFIX_BYTES, ReplyResult,
 };
-use raftkv_net::{AnswerKind, PortState};
+use raftkv_net::{PortState, ReplyKind};
 use raftkv_wire::input::release_drained;
 
 use super::etcd_node::EtcdNode;
@@ -169,12 +169,12 @@ impl GatewayCall {
         self.call.held_bytes() + self.text.capacity()
     }
 
-    pub fn answer_bytes(&self) -> usize {
-        self.call.answer_bytes() + self.text.capacity()
+    pub fn reply_bytes(&self) -> usize {
+        self.call.reply_bytes() + self.text.capacity()
     }
 
-    pub fn on_answer(&mut self, part: u16, answer: Answer) {
-        self.call.on_answer(part, answer);
+    pub fn on_reply(&mut self, part: u16, answer: ReplyResult) {
+        self.call.on_reply(part, answer);
     }
 
     pub fn cancel(self, node: &mut EtcdNode<'_, '_>) {
@@ -208,7 +208,7 @@ impl GatewayCall {
         let may_gather = self.reserved_text_bytes > 0
             && (self.text.len() <= self.reserved_text_bytes
                 || (self.text.len() <= lowered!(GATHERED_BYTES_MAX)
-                    && node.context.port.memory.has_memory_for(AnswerKind::Read)));
+                    && node.context.port.memory.has_memory_for(ReplyKind::Read)));
         if !self.text.is_empty() && self.writer.is_within_message() && !may_gather && !self.shape.has_output_stream() {
             self.reserved_text_bytes = 0;
             self.send_text(out);
@@ -250,7 +250,7 @@ impl GatewayCall {
     /// must wait. After the node's timeout, the call continues without a reservation, and sends its answer in chunks.
     fn must_await_memory(&mut self, node: &EtcdNode<'_, '_>) -> bool {
         let text_bytes = self.writer.next_bytes(self.call.output()).map_or(0, |bytes| bytes / 2 * 3);
-        let bytes_max = lowered!(GATHERED_BYTES_MAX).min(node.context.port.memory.answer_bytes_max(AnswerKind::Read));
+        let bytes_max = lowered!(GATHERED_BYTES_MAX).min(node.context.port.memory.reply_bytes_max(ReplyKind::Read));
         // A short answer needs a reservation only if the call has written nothing but its length.
         let is_complete = text_bytes < ENCODED_BYTES_TARGET && self.call.output().len() != PREFIX_BYTES;
         if self.shape.has_output_stream()

@@ -37,13 +37,13 @@ mod windows;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use raftkv_api::{Answer, CloseReason};
+use raftkv_api::{CloseReason, ReplyResult};
 use raftkv_base::{Moment, lowered};
 use raftkv_http2::{Broken, Connection, Http2Settings, StreamId};
 use raftkv_interthread::client_shares::ClientActivity;
 use raftkv_interthread::status::NodeCondition;
 use raftkv_net::{
-    AnswerKind, CallTag, ConnectionPhase, MultiplexedProtocol, PendingInput, RequestContext, StalledClient,
+    CallTag, ConnectionPhase, MultiplexedProtocol, PendingInput, ReplyKind, RequestContext, StalledClient,
 };
 use responder::Responder;
 pub use responder::{StreamRun, TrafficClass};
@@ -165,7 +165,7 @@ impl Http2Connection {
         self.windows.recent_bytes /= 2;
         let memory = &context.port.memory;
         let waits = context.output_pool().waits();
-        let has_waiting_answers = std::mem::replace(&mut self.memory_waits, waits) != waits;
+        let has_waiting_replies = std::mem::replace(&mut self.memory_waits, waits) != waits;
         let has_queue =
             !self.http2.has_window() || self.http2.wants_to_send() || self.streams.needs_new_round(&self.http2);
         let facts = SweepFacts {
@@ -173,7 +173,7 @@ impl Http2Connection {
             is_throttled: context.is_throttled() || context.port.has_awaited_turn,
             awaiting_increment: self.streams.uploads.awaiting_increment,
             is_taking_turns: std::mem::take(&mut self.streams.has_sent) && has_queue,
-            needs_answer_memory: has_waiting_answers && !memory.has_memory_for(AnswerKind::Read),
+            needs_answer_memory: has_waiting_replies && !memory.has_memory_for(ReplyKind::Read),
             watcher: StalledClient::for_watcher(memory, context.shared().memory.has_short_history()),
         };
         self.streams.with_each_stream(|id, stream| {
@@ -189,11 +189,11 @@ impl Http2Connection {
     fn run_ready(&mut self, context: &mut RequestContext<'_>) {
         let work_bytes_max = context.work_bytes() + lowered!(TURN_BYTES_MAX);
         let mut produced_bytes = 0;
-        let (port_bytes, own_bytes) = (context.port.memory.answer_bytes, self.streams.total().answer_bytes);
+        let (port_bytes, own_bytes) = (context.port.memory.reply_bytes, self.streams.total().reply_bytes);
         for _ in 0..self.streams.ready.len().min(lowered!(TURN_CALLS_MAX)) {
             produced_bytes += self.streams.ready.pop_front().map_or(0, |id| self.run(id, context));
             // The loop counts the connection's memory only after this step. The next stream must see the new answers.
-            context.port.memory.answer_bytes = port_bytes + self.streams.total().answer_bytes.saturating_sub(own_bytes);
+            context.port.memory.reply_bytes = port_bytes + self.streams.total().reply_bytes.saturating_sub(own_bytes);
             if produced_bytes + context.work_bytes() >= work_bytes_max {
                 break;
             }
@@ -280,8 +280,8 @@ impl MultiplexedProtocol for Http2Connection {
         self.end.get_or_insert(ConnectionPhase::Finished);
     }
 
-    fn on_answer(&mut self, tag: CallTag, answer: Answer) {
-        self.streams.with_stream(tag.call.cast_signed(), |stream| stream.responder.on_answer(tag.part, answer));
+    fn on_reply(&mut self, tag: CallTag, answer: ReplyResult) {
+        self.streams.with_stream(tag.call.cast_signed(), |stream| stream.responder.on_reply(tag.part, answer));
     }
 
     fn advance(&mut self, out: &mut BytesMut, context: &mut RequestContext<'_>) {
@@ -395,8 +395,8 @@ impl MultiplexedProtocol for Http2Connection {
         true
     }
 
-    fn answer_bytes(&self) -> usize {
-        self.streams.total().answer_bytes
+    fn reply_bytes(&self) -> usize {
+        self.streams.total().reply_bytes
     }
 
     fn phase(&self) -> ConnectionPhase {

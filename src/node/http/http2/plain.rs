@@ -13,7 +13,7 @@ use std::mem::{replace, take};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use raftkv_api::Answer;
+use raftkv_api::ReplyResult;
 use raftkv_base::{Moment, lowered};
 use raftkv_http2::{Header, HeaderBlock};
 use raftkv_wire::input;
@@ -171,8 +171,8 @@ impl PlainStream {
         size_of::<PlainStream>() + of_request + self.output.body.capacity()
     }
 
-    pub fn answer_bytes(&self) -> usize {
-        self.exchange.answer_bytes() + self.output.body.capacity()
+    pub fn reply_bytes(&self) -> usize {
+        self.exchange.reply_bytes() + self.output.body.capacity()
     }
 
     /// The incomplete body. If it has no length and is not short, it counts as one byte above the limit. The client can then send
@@ -211,9 +211,9 @@ impl PlainStream {
         self.has_input_ended = true;
     }
 
-    pub fn on_answer(&mut self, part: u16, answer: Answer) {
+    pub fn on_reply(&mut self, part: u16, answer: ReplyResult) {
         self.wakes_at = None;
-        self.exchange.on_answer(part, answer);
+        self.exchange.on_reply(part, answer);
     }
 
     pub fn on_sweep(&mut self, now: Moment) {

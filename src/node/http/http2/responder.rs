@@ -2,7 +2,7 @@
 //! event loop of the HTTP port.
 
 use bytes::BytesMut;
-use raftkv_api::{Answer, Error};
+use raftkv_api::{Error, ReplyResult};
 use raftkv_http2::{Connection, HeaderBlock, StreamId};
 
 use super::plain::PlainStream;
@@ -133,10 +133,10 @@ impl Responder {
         }
     }
 
-    pub fn on_answer(&mut self, part: u16, answer: Answer) {
+    pub fn on_reply(&mut self, part: u16, answer: ReplyResult) {
         match self {
-            Responder::Grpc(stream) => stream.call.on_answer(part, answer),
-            Responder::Plain(stream) => stream.on_answer(part, answer),
+            Responder::Grpc(stream) => stream.call.on_reply(part, answer),
+            Responder::Plain(stream) => stream.on_reply(part, answer),
         }
     }
 

@@ -10,7 +10,7 @@
 
 use raftkv_base::lowered;
 use raftkv_http2::StreamId;
-use raftkv_interthread::memory_shares::SMALL_ANSWER_BYTES;
+use raftkv_interthread::memory_shares::SMALL_REPLY_BYTES;
 use raftkv_net::StalledClient;
 use raftkv_net::limits::JAM_DEADLINE;
 
@@ -41,7 +41,7 @@ impl Stream {
         let may_stay_unread = self.responder.has_output_stream() && !facts.backpressure[self.class as usize];
         let owes_reading = self.counted.unsent_bytes > 0 && !may_stay_unread;
         let has_large_output = self.counted.unsent_bytes > 0
-            && self.counted.answer_bytes + self.shared_output.len() > lowered!(SMALL_ANSWER_BYTES);
+            && self.counted.reply_bytes + self.shared_output.len() > lowered!(SMALL_REPLY_BYTES);
         self.owing_sweeps = if (owes_input || owes_reading) && !facts.is_throttled { self.owing_sweeps + 1 } else { 0 };
         if has_large_output && !facts.is_taking_turns && !facts.is_throttled {
             self.read_silence.sweeps += 1;

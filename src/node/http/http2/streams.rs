@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use bytes::BytesMut;
 use raftkv_base::lowered;
 use raftkv_http2::{Connection, HeaderBlock, StreamId, Streams};
-use raftkv_net::{AnswerKind, OutputPool, PortState, ReadSilence, SharedOutput};
+use raftkv_net::{OutputPool, PortState, ReadSilence, ReplyKind, SharedOutput};
 
 use super::DATA_FRAME_BYTES_MAX;
 use super::head::RequestHead;
@@ -74,7 +74,7 @@ pub struct Stream {
 pub struct StreamMemory {
     bytes: usize,
     /// The part of `bytes` for the answer.
-    pub answer_bytes: usize,
+    pub reply_bytes: usize,
     pub unsent_bytes: usize,
     /// The memory of an incomplete request, beyond its reservation.
     pub unreserved_bytes: usize,
@@ -84,7 +84,7 @@ impl StreamMemory {
     #[inline(always)]
     fn replace(&mut self, old: StreamMemory, new: StreamMemory) {
         self.bytes = self.bytes + new.bytes - old.bytes;
-        self.answer_bytes = self.answer_bytes + new.answer_bytes - old.answer_bytes;
+        self.reply_bytes = self.reply_bytes + new.reply_bytes - old.reply_bytes;
         self.unsent_bytes = self.unsent_bytes + new.unsent_bytes - old.unsent_bytes;
         self.unreserved_bytes = self.unreserved_bytes + new.unreserved_bytes - old.unreserved_bytes;
     }
@@ -121,13 +121,13 @@ impl Stream {
         let mut held = match &mut self.responder {
             Responder::Grpc(stream) => StreamMemory {
                 bytes: own_bytes + stream.call.held_bytes() + stream.inbound.held_bytes(),
-                answer_bytes: self.sent_bytes + stream.call.answer_bytes(),
+                reply_bytes: self.sent_bytes + stream.call.reply_bytes(),
                 unsent_bytes: self.shared_output.len() + stream.output().len(),
                 unreserved_bytes: stream.inbound.incomplete_bytes(),
             },
             Responder::Plain(stream) => StreamMemory {
                 bytes: own_bytes + stream.held_bytes(),
-                answer_bytes: self.sent_bytes + stream.answer_bytes(),
+                reply_bytes: self.sent_bytes + stream.reply_bytes(),
                 unsent_bytes: (self.shared_output.len() + stream.output().len()).min(PLAIN_UNSENT_BYTES_MAX),
                 unreserved_bytes: stream.incomplete_bytes(),
             },
@@ -189,7 +189,7 @@ impl OpenStreams {
     /// For each [`TrafficClass`], whether the connection has so much unsent output that further answers must wait.
     pub fn backpressure(&self, port: &PortState) -> [bool; 2] {
         let [bulk, interactive] = &self.totals;
-        let bulk_bytes_max = if port.memory.has_memory_for(AnswerKind::Read) {
+        let bulk_bytes_max = if port.memory.has_memory_for(ReplyKind::Read) {
             lowered!(GRPC_CONNECTION_BYTES_MAX)
         } else {
             lowered!(SCARCE_UNSENT_BYTES_MAX)

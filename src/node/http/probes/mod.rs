@@ -66,7 +66,7 @@ fn wants_write(query: &str) -> Result<bool, HttpError> {
 }
 
 fn check_reads(read: Result<Outcome, Error>, status: &Status, site: &Site) -> Result<(), HttpError> {
-    let Outcome::Value { revision, .. } = read? else { return Err(Error::unexpected_answer().into()) };
+    let Outcome::Value { revision, .. } = read? else { return Err(Error::unexpected_reply().into()) };
     let refuse = |code, why| Err(HttpError::new(503, code, format!("node {} {why}; ask another node", status.id)));
     if status.role == Role::Uncounted {
         return refuse("uncounted", "counts in no majority");

@@ -8,9 +8,9 @@
 //!
 //! | way | the client gets |
 //! |---|---|
-//! | close | no further answers |
+//! | close | no further replies |
 //! | linger | one last output, usually an error that names the reason |
-//! | drain | the answers to all its open requests |
+//! | drain | the replies to all its open requests |
 
 use bytes::BytesMut;
 use raftkv_api::CloseReason;
@@ -100,7 +100,7 @@ impl Clients {
     /// Sends clients to other nodes, because this node is removed or has no leader. `cause` decides which connections
     /// end.
     ///
-    /// An ordered connection first gets all its answers. Redis's clients would otherwise repeat an unanswered command,
+    /// An ordered connection first gets all its replies. Redis's clients would otherwise repeat an unanswered command,
     /// although the command may have been applied. For a multiplexed connection, this method usually only wakes the
     /// protocol. The protocol then ends each open HTTP request or gRPC stream with a status.
     #[cold]
@@ -127,7 +127,7 @@ impl Clients {
     /// Ends the connection of a subscriber that would miss a message.
     ///
     /// The connection normally closes at once. Otherwise the subscriber could receive a later message, and would not
-    /// notice the gap. But in RESP3, a subscriber can also have open writes, and should get their answers. While the
+    /// notice the gap. But in RESP3, a subscriber can also have open writes, and should get their replies. While the
     /// node has no leader, no later message can arrive. So the connection may then drain first.
     pub(super) fn end_subscriber(&mut self, table: &mut ConnectionTable, id: ConnectionId, reason: CloseReason) {
         if reason == CloseReason::MessagesLost
@@ -147,7 +147,7 @@ impl Clients {
         }
     }
 
-    /// Gives the watchers and the open requests of the HTTP port their last answers, because consensus has ended.
+    /// Gives the watchers and the open requests of the HTTP port their last replies, because consensus has ended.
     pub fn stop(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) {
         self.write_last_pages(table, consensus);
         self.phase = LoopPhase::Stopping;

@@ -1,9 +1,9 @@
-//! Passes the clients' requests from the dispatcher to the consensus thread, and passes the answers back. The
+//! Passes the clients' requests from the dispatcher to the consensus thread, and passes the replies back. The
 //! dispatcher is the part of an event loop that admits and routes requests.
 //!
-//! The *meter* (`meter.rs`) records the time of each request and each answer. Requests that wait for changes of keys go
+//! The *meter* (`meter.rs`) records the time of each request and each reply. Requests that wait for changes of keys go
 //! to the loop's watch engine instead of consensus. The event loop calls this code after it has read from clients, and
-//! for each answer in its inbox.
+//! for each reply in its inbox.
 
 use raftkv_api::Reply;
 use raftkv_base::Moment;
@@ -34,7 +34,7 @@ impl Clients {
     #[inline(never)]
     pub(super) fn deliver(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) -> bool {
         let now = table.now();
-        // The `for` loop borrows the dispatcher. So collect the meter's answers, and pass them to the dispatcher
+        // The `for` loop borrows the dispatcher. So collect the meter's replies, and pass them to the dispatcher
         // afterwards.
         let mut own_replies = Vec::new();
         self.meter.begin_batch();
@@ -51,7 +51,7 @@ impl Clients {
                 {
                     self.tls.note_secret(connection.remote, &connection.transport);
                 }
-                if let Some(reply) = self.meter.try_answer(origin, request, connection.as_deref_mut()) {
+                if let Some(reply) = self.meter.try_reply(origin, request, connection.as_deref_mut()) {
                     own_replies.push((*origin, reply));
                     continue;
                 }
@@ -69,19 +69,19 @@ impl Clients {
         true
     }
 
-    /// Takes an answer from consensus or the watch engine. `ready` is the time at which consensus finished the answer.
+    /// Takes a reply from consensus or the watch engine. `ready` is the time at which consensus finished the reply.
     /// It is zero if that time was not measured.
     pub fn on_reply(&mut self, table: &mut ConnectionTable, origin: Origin, reply: Reply, ready: Moment) {
-        // Some answers are meant for the watch engine, which then answers the client itself.
+        // Some replies are meant for the watch engine, which then answers the client itself.
         if self.watches.takes_reply(&origin, &reply) {
             return;
         }
         self.meter.on_reply(table, &self.dispatcher, &origin, &reply, ready);
-        // A large answer must count against the buffer budget at once, because many such answers may arrive together.
+        // A large reply must count against the buffer budget at once, because many such replies may arrive together.
         // `connection()` is `None` for the HTTP port, so this rule applies only to the node's own port.
-        let of_large_answer = origin.address.connection().filter(|_| reply_cost_bytes(&reply) >= COUNTED_AT_ONCE_BYTES);
+        let of_large_reply = origin.address.connection().filter(|_| reply_cost_bytes(&reply) >= COUNTED_AT_ONCE_BYTES);
         self.pass_reply(table, &origin, reply, ready);
-        if let Some(id) = of_large_answer {
+        if let Some(id) = of_large_reply {
             self.recount_memory(table, id);
         }
     }

@@ -4,7 +4,7 @@
 //! | client | is closed while |
 //! |---|---|
 //! | has stopped in the middle of a request; HTTP/2 loses only its uploads | uploads take turns, and such clients hold a quarter of the assured budget |
-//! | has stopped reading | an answer waits for memory, the node needs borrowed memory back, or the sockets exceed their share |
+//! | has stopped reading | a reply waits for memory, the node needs borrowed memory back, or the sockets exceed their share |
 //! | any, except a watcher without an upload | clients wait for each other: their requests take so much that no upload can go on |
 //! | any of the HTTP port, except a watcher that holds only a page | open calls take the port far beyond its budget |
 //!
@@ -123,17 +123,17 @@ impl Clients {
             let is_stall = holds_memory && silence.is_stall(reader, jam_deadline, MEMORY_SWEEP_INTERVAL);
             if is_stall { silence.sweeps as usize } else { 0 }
         };
-        let has_waiting_answers = std::mem::replace(&mut self.eviction.waits, waits) != waits;
+        let has_waiting_replies = std::mem::replace(&mut self.eviction.waits, waits) != waits;
         let has_short_history = self.dispatcher.shared().memory.has_short_history();
         let watcher = StalledClient::for_watcher(&table.backpressure.ledger.port, has_short_history);
         let in_buffers = |client: &OpenConnection| {
-            stalled_sweeps(client, client.memory.counted.answer_bytes > 0 || !client.shared_output.is_empty(), watcher)
+            stalled_sweeps(client, client.memory.counted.reply_bytes > 0 || !client.shared_output.is_empty(), watcher)
         };
         self.evict_largest(table, EvictionCause::StalledReader, in_buffers, |ledger, _| {
             let pressure = ledger.port.pressure();
-            pressure == MemoryPressure::Critical || (pressure == MemoryPressure::High && has_waiting_answers)
+            pressure == MemoryPressure::Critical || (pressure == MemoryPressure::High && has_waiting_replies)
         });
-        // No answer waits for the memory of the sockets, so a watcher gets the longest deadline.
+        // No reply waits for the memory of the sockets, so a watcher gets the longest deadline.
         let in_socket = |client: &OpenConnection| {
             let fills_socket = client.memory.counted.socket_bytes > 0 && client.memory.kernel.output_bytes > 0;
             stalled_sweeps(client, fills_socket, StalledClient::SlowReader)
@@ -168,7 +168,7 @@ impl Clients {
             let counted = client.memory.counted;
             // A single page of a watch is not the cause.
             let page_bytes = if client.is_watcher() { PAGE_TEXT_BYTES_MAX } else { 0 };
-            (counted.request_bytes + counted.answer_bytes).saturating_sub(page_bytes)
+            (counted.request_bytes + counted.reply_bytes).saturating_sub(page_bytes)
         };
         self.evict_largest(table, EvictionCause::TooManyCalls, held_bytes, |ledger, own_bytes| {
             ledger.port.is_overdrawn() && ledger.is_large_part(own_bytes)

@@ -1,13 +1,13 @@
 //! Times the requests of one event loop's clients, for the log of slow requests and for traces. A client that turns on
 //! tracing gets a *timeline* for each request: the request's stages with their times.
 //!
-//! A request is *in flight* from its delivery to consensus until its answer. A *write group* (a batch of consecutive writes)
+//! A request is *in flight* from its delivery to consensus until its reply. A *write group* (a batch of consecutive writes)
 //! counts as one request. While a request is in flight, a slot in a table holds its timestamps. The timestamps reuse
 //! the clock readings of the module `meter`. While the node holds the leader lease, the loop answers some reads without
 //! consensus. These reads are never in flight.
 //!
-//! A request can also be slow because its client does not read the answer. To detect this, a connection remembers one
-//! read request ([`UnreadAnswer`]) until its answer is written to the socket.
+//! A request can also be slow because its client does not read the reply. To detect this, a connection remembers one
+//! read request ([`UnreadReply`]) until its reply is written to the socket.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -39,8 +39,8 @@ pub struct InFlightRequests {
     first_slot: u32,
     table: Vec<InFlightRequest>,
     free: Vec<u32>,
-    /// The slots of the requests whose answers have arrived in this *turn* (one pass through the event loop).
-    answered: Vec<u32>,
+    /// The slots of the requests whose replies have arrived in this *turn* (one pass through the event loop).
+    replied: Vec<u32>,
     /// The cost of the requests in the table.
     cost: u64,
 }
@@ -71,9 +71,9 @@ pub struct Handoff<'a> {
     pub is_traced: bool,
 }
 
-/// A read request that has an answer. The loop has not written all of the answer to the socket yet.
+/// A read request that has a reply. The loop has not written all of the reply to the socket yet.
 #[derive(Debug)]
-pub struct UnreadAnswer {
+pub struct UnreadReply {
     summary: RequestSummary,
     caller: Caller,
     /// `Some((since, bytes))` once the socket is full. `since` is the time at which the socket became full. `bytes`
@@ -81,9 +81,9 @@ pub struct UnreadAnswer {
     blocked: Option<(Moment, usize)>,
 }
 
-impl UnreadAnswer {
-    pub fn new(request: &Request, caller: Caller) -> Option<UnreadAnswer> {
-        RequestSummary::from_request(request).map(|summary| UnreadAnswer { summary, caller, blocked: None })
+impl UnreadReply {
+    pub fn new(request: &Request, caller: Caller) -> Option<UnreadReply> {
+        RequestSummary::from_request(request).map(|summary| UnreadReply { summary, caller, blocked: None })
     }
 
     pub(super) fn command(&self) -> &'static str {
@@ -91,7 +91,7 @@ impl UnreadAnswer {
     }
 }
 
-/// Whether this answer alone may fill a socket's buffer.
+/// Whether this reply alone may fill a socket's buffer.
 pub fn is_large(reply: &Reply) -> bool {
     reply_cost_bytes(reply) >= COUNTED_AT_ONCE_BYTES
 }
@@ -142,24 +142,24 @@ impl InFlightRequests {
         InFlightId::new(self.first_slot + self.table.len() as u32 - 1, is_traced)
     }
 
-    /// Notes that an answer has arrived. Returns an [`UnreadAnswer`] for a read with a large answer. The connection
-    /// keeps that record until the answer is written.
+    /// Notes that a reply has arrived. Returns an [`UnreadReply`] for a read with a large reply. The connection
+    /// keeps that record until the reply is written.
     #[inline]
-    pub fn on_reply(&mut self, id: InFlightId, reply: &Reply, ready: Moment) -> Option<UnreadAnswer> {
+    pub fn on_reply(&mut self, id: InFlightId, reply: &Reply, ready: Moment) -> Option<UnreadReply> {
         let slot = id.slot()?;
         let InFlightRequest { timing, may_be_slow, .. } = &mut self.table[slot as usize % REQUESTS_MAX];
         timing.ready = ready.max(timing.handed_on);
         timing.leader = reply.leader.as_ref().filter(|_| reply.result.is_ok()).map(|leader| leader.id);
-        self.answered.push(slot);
+        self.replied.push(slot);
         if timing.summary.is_write || !*may_be_slow || !is_large(reply) {
             return None;
         }
-        Some(UnreadAnswer { summary: timing.summary, caller: timing.caller, blocked: None })
+        Some(UnreadReply { summary: timing.summary, caller: timing.caller, blocked: None })
     }
 
-    /// The reads and writes whose answers have arrived in this turn.
-    pub fn answered(&self) -> impl Iterator<Item = (LatencySource, &RequestTiming)> {
-        let requests = self.answered.iter().map(|slot| &self.table[*slot as usize % REQUESTS_MAX]);
+    /// The reads and writes whose replies have arrived in this turn.
+    pub fn replied(&self) -> impl Iterator<Item = (LatencySource, &RequestTiming)> {
+        let requests = self.replied.iter().map(|slot| &self.table[*slot as usize % REQUESTS_MAX]);
         requests.filter(|request| request.may_be_slow).map(|request| (request.source, &request.timing))
     }
 
@@ -175,7 +175,7 @@ impl InFlightRequests {
     /// the clock.
     #[inline]
     pub fn end_turn(&mut self, written: Moment) {
-        while let Some(slot) = self.answered.pop() {
+        while let Some(slot) = self.replied.pop() {
             let InFlightRequest { timing, may_be_slow, cost, .. } = &mut self.table[slot as usize % REQUESTS_MAX];
             self.cost -= u64::from(*cost);
             timing.ended = written.max(timing.ready);
@@ -188,7 +188,7 @@ impl InFlightRequests {
 
     // ---- clients that read slowly --------------------------------------------------------------------------
 
-    /// Updates a connection's unread answer after the socket has taken `written` bytes.
+    /// Updates a connection's unread reply after the socket has taken `written` bytes.
     #[cold]
     pub fn follow_output(&self, connection: &mut OpenConnection, written: usize) {
         let left = match &mut connection.role {
@@ -198,7 +198,7 @@ impl InFlightRequests {
         };
         let (Some(stages), Some(unread)) = (&self.stages, &mut connection.unread) else { return };
         match &mut unread.blocked {
-            // The socket was full before, and has taken only a part of the answer.
+            // The socket was full before, and has taken only a part of the reply.
             Some((_, bytes)) if *bytes > written && left > 0 => *bytes -= written,
             // The loop writes a limited number of bytes in each turn, so output may remain without the client's fault.
             // The client's delay therefore counts only from the time at which the socket is full.
@@ -207,10 +207,10 @@ impl InFlightRequests {
         }
     }
 
-    /// Reports how long the client has let an answer wait. Call it when the socket has taken the answer, or when the
+    /// Reports how long the client has let a reply wait. Call it when the socket has taken the reply, or when the
     /// connection closes.
     pub fn end_unread(&self, connection: &mut OpenConnection) {
-        if let Some(UnreadAnswer { summary, caller, blocked: Some((since, _)) }) = connection.unread.take()
+        if let Some(UnreadReply { summary, caller, blocked: Some((since, _)) }) = connection.unread.take()
             && let Some(stages) = &self.stages
         {
             let blocked = RequestTiming::new(summary, connection.remote, caller, since);
@@ -222,7 +222,7 @@ impl InFlightRequests {
         }
     }
 
-    /// Reports a wait for memory that ends now. The node has not read the whole request yet, or has dropped its answer.
+    /// Reports a wait for memory that ends now. The node has not read the whole request yet, or has dropped its reply.
     pub fn report_memory_wait(&self, connection: &OpenConnection, waited: Duration) {
         let Some(stages) = &self.stages else { return };
         let (caller, now) = (connection.requester().caller, stages.now());
@@ -232,7 +232,7 @@ impl InFlightRequests {
 
     // ---- traces --------------------------------------------------------------------------------------------
 
-    /// Builds the timeline of a traced request whose answer has just arrived. `node` is the id of this node.
+    /// Builds the timeline of a traced request whose reply has just arrived. `node` is the id of this node.
     #[cold]
     pub fn timeline(&self, id: InFlightId, node: NodeId) -> Option<Timeline> {
         let (stages, slot) = (self.stages.as_ref()?, id.slot()?);

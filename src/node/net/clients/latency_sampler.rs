@@ -64,7 +64,7 @@ impl LatencySampler {
         let page_reads = self.counters.of_pages.reads.load(Relaxed);
         let mut skipped = 0;
         if let Some(before) = self.reads_before {
-            if reads == before && in_flight.answered().next().is_none() {
+            if reads == before && in_flight.replied().next().is_none() {
                 self.gaps.on_empty_turn(stages.clock());
             } else if let Some(mut counts) = stages.client_latency.lock() {
                 let now = stages.now();
@@ -80,7 +80,7 @@ impl LatencySampler {
                         counts.add_reads(LatencySource::Client, took, weight * (reads - before - of_pages));
                     }
                 }
-                for (source, timing) in in_flight.answered() {
+                for (source, timing) in in_flight.replied() {
                     let delay = now.since(timing.began);
                     let requests = weight * u64::from(timing.requests);
                     if timing.summary.is_write {

@@ -1,6 +1,6 @@
 //! Closes a connection gracefully. During these last steps, the connection *lingers* ([`ConnectionRole::Lingering`]).
 //!
-//! If a socket is closed with unread input, the kernel resets the connection, and the client may lose its last answer.
+//! If a socket is closed with unread input, the kernel resets the connection, and the client may lose its last reply.
 //! So the event loop first writes the remaining output and shuts down its side. The loop then reads and drops all input
 //! until the client closes too.
 

@@ -24,7 +24,7 @@ use crate::clients::latency_sampler::LatencySampler;
 use crate::connections::ConnectionTable;
 use crate::connections::connection::OpenConnection;
 use crate::port::PortHandles;
-use crate::{Dispatcher, SharedRoster, UnreadAnswer};
+use crate::{Dispatcher, SharedRoster, UnreadReply};
 
 pub struct RequestMeter {
     node: NodeId,
@@ -61,7 +61,7 @@ impl RequestMeter {
     /// Answers a request for the latencies or for a trace. Returns `None` for any other request, or if the user lacks
     /// the permission. After `None`, the request goes on to consensus.
     #[inline]
-    pub fn try_answer(
+    pub fn try_reply(
         &mut self,
         origin: &Origin,
         request: &Request,
@@ -72,7 +72,7 @@ impl RequestMeter {
             return None;
         }
         let Request::Trace(command) = request else {
-            return Some(self.stages.answer(self.node, &self.roster.get().known.members));
+            return Some(self.stages.reply(self.node, &self.roster.get().known.members));
         };
         // Each trace command returns the timelines so far. `Begin` also starts a new trace.
         let next = (*command == TraceCommand::Begin).then(Vec::new);
@@ -111,7 +111,7 @@ impl RequestMeter {
         handed_on
     }
 
-    /// Notes that an answer has arrived. `ready` is the time at which consensus finished the answer.
+    /// Notes that a reply has arrived. `ready` is the time at which consensus finished the reply.
     #[inline]
     pub fn on_reply(
         &mut self,
@@ -147,7 +147,7 @@ impl RequestMeter {
 
     /// The command of a request that the loop is timing for this connection.
     pub fn timed_command(&self, connection: &OpenConnection) -> Option<&'static str> {
-        connection.unread.as_ref().map(UnreadAnswer::command).or_else(|| self.in_flight.command_of(connection.remote))
+        connection.unread.as_ref().map(UnreadReply::command).or_else(|| self.in_flight.command_of(connection.remote))
     }
 
     pub fn on_memory_wait(&self, connection: &OpenConnection, waited: Duration) {

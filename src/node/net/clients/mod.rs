@@ -8,8 +8,8 @@
 //! | file | content |
 //! |---|---|
 //! | `reading` | reads from a client's socket, and runs its protocol |
-//! | `delivery` | passes the requests to consensus, and the answers back |
-//! | `writing` | encodes the answers, and writes them to the socket |
+//! | `delivery` | passes the requests to consensus, and the replies back |
+//! | `writing` | encodes the replies, and writes them to the socket |
 //! | `ordered`, `multiplexed` | the parts of these steps that differ between the node's own port and the HTTP port |
 //! | `closing`, `lingering` | ends connections; the last steps of a closing connection |
 //! | `eviction` | closes the stalled clients whose memory others need |
@@ -78,16 +78,16 @@ const LOG_TARGET: &str = "raftkv_server::net::clients";
 /// The kind of port that a loop serves, with the state that only this kind needs.
 pub enum ClientPort {
     /// The node's own port, for the line protocol, the frame protocol and Redis's RESP. Each connection gets its
-    /// answers in the order of its requests.
+    /// replies in the order of its requests.
     Ordered(OrderedPort),
-    /// The HTTP port, for HTTP and gRPC. A connection may get its answers in any order.
+    /// The HTTP port, for HTTP and gRPC. A connection may get its replies in any order.
     Multiplexed(MultiplexedPort),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LoopPhase {
     Running,
-    /// Consensus has ended. The loop only writes the remaining answers.
+    /// Consensus has ended. The loop only writes the remaining replies.
     Stopping,
 }
 
@@ -100,7 +100,7 @@ pub enum NextStep {
     Continue,
     /// Read from the socket again, as soon as the buffer budget allows it.
     Read,
-    /// Serve the connection again when there is memory for an answer of this size.
+    /// Serve the connection again when there is memory for a reply of this size.
     AwaitMemory(usize),
     /// Shut down the output, and wait until the client closes its side too.
     Linger(CloseReason),

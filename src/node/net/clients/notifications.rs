@@ -15,7 +15,7 @@ use raftkv_base::limits::SMALL_CLIENT_BYTES;
 use raftkv_base::lowered;
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{ConnectionId, LoopId};
-use raftkv_interthread::memory_shares::SMALL_ANSWER_BYTES;
+use raftkv_interthread::memory_shares::SMALL_REPLY_BYTES;
 use raftkv_interthread::subscribers::Notification;
 use raftkv_redis::Delivery;
 use raftkv_redis::SharedRedis;
@@ -171,7 +171,7 @@ fn push(
         return Err(CloseReason::TooMuchUnread);
     }
     pipeline.push_delivery(delivery);
-    if delivery.message.len() > lowered!(SMALL_ANSWER_BYTES) && table.backpressure.ledger.port.should_share_output() {
+    if delivery.message.len() > lowered!(SMALL_REPLY_BYTES) && table.backpressure.ledger.port.should_share_output() {
         table.share_output(id);
     }
     table.recount_memory(id);

@@ -1,5 +1,5 @@
 //! Serves a client that speaks the line protocol, the frame protocol or Redis's RESP. Such a connection is *ordered*:
-//! it gets its answers in the order of its requests. Other nodes (*peers*) connect to the same port.
+//! it gets its replies in the order of its requests. Other nodes (*peers*) connect to the same port.
 //!
 //! [`OrderedPort::drive`] is the connection's only driver: it calls the pipeline and the dispatcher, in the order that [`Dispatcher`]
 //! describes. It charges the work to the budget of the
@@ -7,7 +7,7 @@
 //! the port or the memory is full. The files `reading` and `writing` do the socket's input and output around these steps.
 //!
 //! While the node holds the leader lease, the loop answers short reads itself (a *read by lease*). A request normally
-//! gets a *slot* in its connection's queue, which keeps the answers in order. A *simple get* reads one key, and the
+//! gets a *slot* in its connection's queue, which keeps the replies in order. A *simple get* reads one key, and the
 //! loop can answer it straight from the input, without a slot.
 
 use std::net::IpAddr;
@@ -33,9 +33,7 @@ use crate::limits::TURN_READ_COST_BYTES;
 use crate::pipeline::user::has_secret;
 use crate::port::{PortCounts, PortHandles};
 use crate::tls::TlsPolicy;
-use crate::{
-    Admission, Dispatcher, NetLimits, OrderedClient, OtherSide, PendingRequest, RequestPipeline, UnreadAnswer,
-};
+use crate::{Admission, Dispatcher, NetLimits, OrderedClient, OtherSide, PendingRequest, RequestPipeline, UnreadReply};
 
 /// The reason why the loop must stop serving a connection as a client.
 pub enum Interruption {
@@ -52,8 +50,8 @@ pub enum Interruption {
 pub enum RemainingWork {
     /// The connection waits for its socket or for consensus.
     Nothing,
-    /// The loop has answered requests itself. These answers wait in their slots, like answers from consensus.
-    EncodeAnswers,
+    /// The loop has answered requests itself. These replies wait in their slots, like replies from consensus.
+    EncodeReplies,
 }
 
 /// Whether the port serves a connection. The loop answers reads only for an `Accepted` connection.
@@ -121,7 +119,7 @@ impl OrderedPort {
         OrderedClient::new(dispatcher.loop_id(), id, remote, pipeline)
     }
 
-    /// Decodes the connection's requests, answers or submits them, and encodes the ready answers. `now` is the start of
+    /// Decodes the connection's requests, answers or submits them, and encodes the ready replies. `now` is the start of
     /// this turn.
     #[inline]
     pub fn drive(
@@ -135,7 +133,7 @@ impl OrderedPort {
         let ConnectionRole::Ordered(client) = &mut connection.role else { return Ok(RemainingWork::Nothing) };
         dispatcher.refresh_user(client, || connection.transport.certificate_name());
         if acceptance == Acceptance::Accepted && client.pipeline.may_have_simple_gets() {
-            self.answer_simple_gets(client, dispatcher, budget, now);
+            self.reply_to_simple_gets(client, dispatcher, budget, now);
         }
         // An error must wait until `submit` has emptied `pending`, because the next connection reuses that list.
         let other_side = self.run_pipeline(client, dispatcher, budget);
@@ -150,7 +148,7 @@ impl OrderedPort {
             dispatcher.refresh_user(client, || connection.transport.certificate_name());
             // Most writes come in write groups, so this quick test spares them the attempt to read.
             if !matches!(first.request, Request::WriteGroup(_)) {
-                remaining = self.answer_pending_reads(client, &mut connection.unread, dispatcher, budget, now);
+                remaining = self.reply_to_pending_reads(client, &mut connection.unread, dispatcher, budget, now);
             }
         }
         dispatcher.submit(client, &mut self.pending, &self.clock);
@@ -164,7 +162,7 @@ impl OrderedPort {
 
     /// Answers the simple gets at the front of the input by lease, straight into the output. After
     /// `connection_requests_max` gets, the method stops if the turn's budget is spent.
-    fn answer_simple_gets(
+    fn reply_to_simple_gets(
         &self,
         client: &mut OrderedClient,
         dispatcher: &mut Dispatcher,
@@ -172,20 +170,20 @@ impl OrderedPort {
         now: Instant,
     ) {
         let output_before = client.pipeline.requests.output().len();
-        let mut answered = 0;
-        while (answered < self.limits.connection_requests_max || !budget.is_spent())
+        let mut replied = 0;
+        while (replied < self.limits.connection_requests_max || !budget.is_spent())
             && client.pipeline.may_have_simple_gets()
             && let Some(batch) = dispatcher.read_gets(client)
             && let Some(gets) = dispatcher.confirm_gets(client, batch, self.clock)
         {
-            answered += gets;
+            replied += gets;
             budget.spend(gets * TURN_READ_COST_BYTES);
             self.trace_lease_read(client, now);
         }
         budget.spend(client.pipeline.requests.output().len() - output_before);
     }
 
-    /// Decodes requests into `pending`, encodes the ready answers, and charges that work.
+    /// Decodes requests into `pending`, encodes the ready replies, and charges that work.
     #[inline]
     fn run_pipeline(
         &mut self,
@@ -200,20 +198,20 @@ impl OrderedPort {
         if client.pipeline.requests.has_read_behind_writes() {
             dispatcher.interleave_reads(client, &mut self.pending);
         }
-        // Charge the size of the new output or the size of the consumed answers, whichever is larger. A protocol may
-        // filter a large answer, and write only a small part.
+        // Charge the size of the new output or the size of the consumed replies, whichever is larger. A protocol may
+        // filter a large reply, and write only a small part.
         let taken_bytes = held_before.saturating_sub(client.pipeline.requests.held_bytes());
         budget.spend(client.pipeline.requests.output().len().saturating_sub(output_before).max(taken_bytes));
         other_side
     }
 
-    /// Answers the short reads at the front of `pending` by lease, into their slots. Such an answer may have to wait for
+    /// Answers the short reads at the front of `pending` by lease, into their slots. Such a reply may have to wait for
     /// a slow client, so `unread` remembers the first read for the log of slow requests.
     #[inline(never)]
-    fn answer_pending_reads(
+    fn reply_to_pending_reads(
         &mut self,
         client: &mut OrderedClient,
-        unread: &mut Option<UnreadAnswer>,
+        unread: &mut Option<UnreadReply>,
         dispatcher: &mut Dispatcher,
         budget: &mut TurnBudget,
         now: Instant,
@@ -221,7 +219,7 @@ impl OrderedPort {
         let caller = client.pipeline.caller();
         let mut on_read = |request: &Request| {
             if unread.is_none() {
-                *unread = UnreadAnswer::new(request, caller);
+                *unread = UnreadReply::new(request, caller);
             }
         };
         let mut remaining = RemainingWork::Nothing;
@@ -229,7 +227,7 @@ impl OrderedPort {
             && let Some(work_bytes) =
                 dispatcher.confirm_pending(client, &mut self.pending, batch, self.clock, &mut on_read)
         {
-            remaining = RemainingWork::EncodeAnswers;
+            remaining = RemainingWork::EncodeReplies;
             budget.spend(work_bytes);
             self.trace_lease_read(client, now);
         }
@@ -293,7 +291,7 @@ impl OrderedPort {
         let pipeline = &mut client.pipeline;
         pipeline.shrink_buffers();
         // A stopping node will never answer the remaining requests. A Redis client repeats them only after a close. A socket with
-        // unread input must linger, because a reset could destroy the last answers.
+        // unread input must linger, because a reset could destroy the last replies.
         let is_left_over = phase == LoopPhase::Stopping
             && (connection.readable
                 || (pipeline.protocol.retries_only_after_close() && !pipeline.requests.is_drained()))
@@ -321,8 +319,8 @@ impl OrderedPort {
         let has_unread_input = connection.readable && pipeline.wants_input() && !mutant(Guard::UnreadRemembered);
         if has_work {
             NextStep::Continue
-        } else if let Some(answer_bytes) = pipeline.requests.awaited_answer_bytes() {
-            NextStep::AwaitMemory(answer_bytes)
+        } else if let Some(reply_bytes) = pipeline.requests.awaited_reply_bytes() {
+            NextStep::AwaitMemory(reply_bytes)
         } else if has_unread_input {
             NextStep::Read
         } else {

@@ -2,7 +2,7 @@
 //!
 //! This is the first step on the path of a request. In each *turn* (one pass through the event loop), the loop calls
 //! this code for the clients that may have input. The module `delivery` then passes the requests to consensus. The
-//! module `writing` sends the answers.
+//! module `writing` sends the replies.
 
 use std::io::{self, ErrorKind};
 
@@ -104,7 +104,7 @@ impl Clients {
         }
     }
 
-    /// Lets the connection's protocol decode requests and encode answers.
+    /// Lets the connection's protocol decode requests and encode replies.
     pub(super) fn run_protocol(
         &mut self,
         table: &mut ConnectionTable,
@@ -117,8 +117,8 @@ impl Clients {
                 let Some(connection) = table.get_mut(id) else { return RemainingWork::Nothing };
                 match port.drive(connection, &mut self.dispatcher, &mut self.budget, now) {
                     Ok(remaining) => {
-                        let meter_has_answered = self.dispatcher.has_outgoing() && self.deliver(table, consensus);
-                        return if meter_has_answered { RemainingWork::EncodeAnswers } else { remaining };
+                        let meter_has_replied = self.dispatcher.has_outgoing() && self.deliver(table, consensus);
+                        return if meter_has_replied { RemainingWork::EncodeReplies } else { remaining };
                     }
                     Err(interruption) => self.interrupt(table, id, interruption),
                 }

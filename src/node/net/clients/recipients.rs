@@ -1,20 +1,20 @@
-//! Lets the dispatcher hand answers to the connections in an event loop's table.
+//! Lets the dispatcher hand replies to the connections in an event loop's table.
 //!
-//! The dispatcher routes requests and answers, but has no access to the connections. So it calls the trait
-//! [`Recipients`], which this file implements. When a connection gets an answer, this code also schedules a write to
+//! The dispatcher routes requests and replies, but has no access to the connections. So it calls the trait
+//! [`Recipients`], which this file implements. When a connection gets a reply, this code also schedules a write to
 //! its socket.
 
-use raftkv_api::Answer;
+use raftkv_api::ReplyResult;
 use raftkv_base::Moment;
 use raftkv_interthread::events::ConnectionId;
 
 use crate::connections::ConnectionTable;
 use crate::connections::connection::OpenConnection;
-use crate::{CallTag, MemoryPressure, OrderedClient, Recipients, UnreadAnswer};
+use crate::{CallTag, MemoryPressure, OrderedClient, Recipients, UnreadReply};
 
 pub struct TableRecipients<'a> {
     pub table: &'a mut ConnectionTable,
-    /// The time at which consensus had the answers ready. It is zero if that time was not measured.
+    /// The time at which consensus had the replies ready. It is zero if that time was not measured.
     pub ready: Moment,
 }
 
@@ -50,7 +50,7 @@ impl Recipients for TableRecipients<'_> {
         &mut self,
         id: ConnectionId,
         _reads: usize,
-        large: Option<UnreadAnswer>,
+        large: Option<UnreadReply>,
     ) -> Option<MemoryPressure> {
         if let Some(large) = large
             && let Some(connection) = self.table.get_mut(id)
@@ -63,11 +63,11 @@ impl Recipients for TableRecipients<'_> {
     }
 
     #[inline]
-    fn on_answer(&mut self, id: ConnectionId, tag: CallTag, answer: Answer) {
+    fn on_reply(&mut self, id: ConnectionId, tag: CallTag, reply: ReplyResult) {
         if let Some(connection) = self.table.get_mut(id)
             && let Some(client) = connection.multiplexed()
         {
-            client.on_answer(tag, answer);
+            client.on_reply(tag, reply);
             connection.unwritten.add(self.ready, 1);
             self.table.schedule_write(id);
         }

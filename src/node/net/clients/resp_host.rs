@@ -19,7 +19,7 @@ use raftkv_api::redis::Cursor;
 use raftkv_api::{CapacityLimit, KeyRange, Request};
 use raftkv_base::{Random, lowered};
 use raftkv_interthread::SharedState;
-use raftkv_interthread::memory_shares::{SMALL_ANSWER_BYTES, SharedSum};
+use raftkv_interthread::memory_shares::{SMALL_REPLY_BYTES, SharedSum};
 use raftkv_kv::View;
 use raftkv_metrics::NetCounters;
 use raftkv_redis::SharedRedis;
@@ -179,7 +179,7 @@ impl RespHost for NetHost {
     fn count_listing(&self, counted: &mut usize, bytes: usize) -> bool {
         self.listing_bytes.replace(counted, bytes);
         let shared = &self.parts.shared;
-        let has_memory = bytes <= SMALL_ANSWER_BYTES
+        let has_memory = bytes <= SMALL_REPLY_BYTES
             || self.listing_bytes.get() - bytes < ASSURED_LISTINGS_BYTES + shared.memory.shares().loan_bytes(0, 0)
             || !shared.memory.measure_shortage();
         if !has_memory {
@@ -199,7 +199,7 @@ mod tests {
 
     use super::*;
 
-    /// Gives a `KEYS` a page of 1 MiB, which is not its last one. Returns the answer to the client, if the command has ended.
+    /// Gives a `KEYS` a page of 1 MiB, which is not its last one. Returns the reply to the client, if the command has ended.
     fn add_page(client: &mut Resp) -> String {
         let mut input = BytesMut::from(&b"KEYS *\r\n"[..]);
         assert!(matches!(client.next(&mut input, false), Next::Request { .. }));
@@ -208,9 +208,9 @@ mod tests {
             Found { value: Bytes::new().into(), create_revision: Revision(1), mod_revision: Revision(1), version: 1 };
         let page = ScanPage { pairs: vec![(key.clone(), found); 1024], next: Some(key), ..ScanPage::default() };
         let result = Ok(Outcome::Scanned { revision: Revision(1), page: page.into() });
-        let mut answer = BytesMut::new();
-        client.answer(&Reply { result, leader: None }, &mut answer);
-        String::from_utf8_lossy(&answer).into_owned()
+        let mut reply = BytesMut::new();
+        client.reply(&Reply { result, leader: None }, &mut reply);
+        String::from_utf8_lossy(&reply).into_owned()
     }
 
     #[test]

@@ -1,9 +1,9 @@
-//! Runs the watch engine of an event loop, and writes the engine's answers to the watchers.
+//! Runs the watch engine of an event loop, and writes the engine's replies to the watchers.
 //!
 //! A watcher sends a *poll*: a request that waits for changes of keys. The engine answers with a *page* of changes,
 //! which it reads from the store's history.
 //!
-//! A *turn* is one pass through the loop. In each turn, the loop reads the pages, then writes the answers to all other
+//! A *turn* is one pass through the loop. In each turn, the loop reads the pages, then writes the replies to all other
 //! requests, and then writes the pages. The pages have a separate work budget. So a put that wakes thousands of
 //! watchers delays other clients by one budget at most.
 //!
@@ -22,7 +22,7 @@ use raftkv_watch::{WatchBudget, WatchEngine};
 use crate::clients::Clients;
 use crate::connections::ConnectionTable;
 use crate::connections::work_queues::QueueKind;
-use crate::{AnswerKind, Outgoing};
+use crate::{Outgoing, ReplyKind};
 
 /// The watch engine of a loop. This type converts between the loop's clock and the engine's.
 pub struct LoopWatches {
@@ -30,12 +30,12 @@ pub struct LoopWatches {
     /// The instant that is time zero for `engine`.
     began: Instant,
     /// The pages that this turn has read and not written yet.
-    answers: Vec<(Origin, Reply)>,
+    replies: Vec<(Origin, Reply)>,
 }
 
 impl LoopWatches {
     pub fn new(loop_id: LoopId, shared: Arc<SharedState>, now: Instant) -> LoopWatches {
-        LoopWatches { engine: WatchEngine::new(EngineId(loop_id.0.into()), shared), began: now, answers: Vec::new() }
+        LoopWatches { engine: WatchEngine::new(EngineId(loop_id.0.into()), shared), began: now, replies: Vec::new() }
     }
 
     /// See [`Outgoing::dispatch`].
@@ -84,9 +84,9 @@ impl Clients {
         let budget = WatchBudget {
             polls_max: self.limits.turn_connections_max,
             bytes_max: self.limits.turn_client_bytes_max,
-            page_bytes_max: table.backpressure.ledger.port.admitted_bytes(AnswerKind::WatchPage),
+            page_bytes_max: table.backpressure.ledger.port.admitted_bytes(ReplyKind::WatchPage),
         };
-        self.watches.engine.serve(now, budget, &mut self.watches.answers, consensus);
+        self.watches.engine.serve(now, budget, &mut self.watches.replies, consensus);
         if self.watches.engine.awaits_memory() {
             table.backpressure.ledger.pool.count_wait();
         }
@@ -95,26 +95,26 @@ impl Clients {
     /// Writes the pages from [`Clients::read_pages`] to their connections.
     #[inline]
     pub fn write_pages(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) {
-        if !self.watches.answers.is_empty() {
-            self.answer_watchers(table, consensus);
+        if !self.watches.replies.is_empty() {
+            self.reply_to_watchers(table, consensus);
         }
     }
 
     #[inline(never)]
-    fn answer_watchers(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) {
-        let mut answers = std::mem::take(&mut self.watches.answers);
+    fn reply_to_watchers(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) {
+        let mut replies = std::mem::take(&mut self.watches.replies);
         self.budget.renew();
-        for (origin, reply) in answers.drain(..) {
+        for (origin, reply) in replies.drain(..) {
             // The *write list* holds the connections with output, and this turn has already served that list. A page
             // may add its watcher to the list. In that case, write to the watcher now. A watcher that was already on
             // the list keeps its position.
             let earlier = table.to_write_count(QueueKind::Clients);
             self.on_reply(table, origin, reply, Moment::ZERO);
             if let Some(id) = table.take_client_to_write(earlier) {
-                self.write_answers(table, consensus, id);
+                self.write_replies(table, consensus, id);
             }
         }
-        self.watches.answers = answers;
+        self.watches.replies = replies;
     }
 
     /// Answers the waiting polls a last time, because consensus has ended. Each page tells its watcher the revision at

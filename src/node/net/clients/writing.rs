@@ -1,8 +1,8 @@
-//! Encodes the answers of a client, writes them to its socket, and decides what the connection does next.
+//! Encodes the replies of a client, writes them to its socket, and decides what the connection does next.
 //!
 //! This is the last step on the path of a request. In each *turn* (one pass through the event loop), the loop first
 //! reads from the clients. It then calls this code for the clients that may have output. So one system call can write
-//! all answers that a connection has got in the turn.
+//! all replies that a connection has got in the turn.
 
 use bytes::BytesMut;
 use raftkv_api::{CloseReason, ErrorCode, Reply};
@@ -17,10 +17,10 @@ use crate::connections::ConnectionTable;
 use crate::connections::connection::ConnectionRole;
 
 impl Clients {
-    /// Encodes and writes the answers of one connection. Then schedules its next step, or closes it.
-    pub fn write_answers(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
+    /// Encodes and writes the replies of one connection. Then schedules its next step, or closes it.
+    pub fn write_replies(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
         let spent_before = self.budget.spent_bytes();
-        self.encode_answers(table, consensus, id);
+        self.encode_replies(table, consensus, id);
         let next = self.write(table, id);
         self.count_cost(table, id, spent_before, SampledWork::Other);
         match next {
@@ -35,7 +35,7 @@ impl Clients {
                     table.make_ready(id);
                 }
             }
-            NextStep::AwaitMemory(answer_bytes) => table.await_answer_memory(id, answer_bytes),
+            NextStep::AwaitMemory(reply_bytes) => table.await_reply_memory(id, reply_bytes),
             NextStep::Linger(reason) => self.linger(table, id, BytesMut::new(), reason),
             NextStep::Close(reason) => self.close(table, id, reason),
         }
@@ -43,15 +43,15 @@ impl Clients {
         self.update_memory_pressure(table);
     }
 
-    /// Runs the protocol, if it has answers to encode or waiting requests to start.
+    /// Runs the protocol, if it has replies to encode or waiting requests to start.
     #[inline]
-    fn encode_answers(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
+    fn encode_replies(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
         let has_work = match table.get_mut(id).map(|connection| &mut connection.role) {
             Some(ConnectionRole::Ordered(client)) => client.pipeline.requests.has_work(self.dispatcher.admission()),
             role => matches!(role, Some(ConnectionRole::Multiplexed(_))),
         };
         if has_work {
-            while self.run_protocol(table, consensus, id) == RemainingWork::EncodeAnswers && !self.budget.is_spent() {}
+            while self.run_protocol(table, consensus, id) == RemainingWork::EncodeReplies && !self.budget.is_spent() {}
         }
         // If the node is stopping, a waiting watch request (a *poll*) will get no further changes. So refuse the poll.
         // In the line protocol, the refusal tells the watcher where to resume.

@@ -18,7 +18,7 @@ use crate::memory::ledger::{CountedMemory, MemoryLedger, UNCOUNTED_BYTES, UPLOAD
 use crate::memory::progress::{ClientProgress, Observation};
 use crate::memory::socket_buffers::{KernelMemory, SocketLimit};
 use crate::memory::upload_queue::{SLOW_UPLOAD_BYTES, UploadQueue, UploadTicket};
-use crate::{AnswerKind, PendingInput, PortMemory, UploadClass};
+use crate::{PendingInput, PortMemory, ReplyKind, UploadClass};
 
 pub const MEMORY_SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 /// The sockets stay limited for this many sweeps after a shortage, because loads come in waves.
@@ -81,7 +81,7 @@ pub struct Backpressure {
     /// The buffers of this loop's connections, without the shared output.
     pub buffered_bytes: usize,
     uploads: UploadQueue,
-    /// The clients whose read waits for memory, each with the size of its answer: first the moderate ones, then the large ones.
+    /// The clients whose read waits for memory, each with the size of its reply: first the moderate ones, then the large ones.
     waiting_readers: [VecDeque<(ConnectionId, usize)>; 2],
     sweep_at: Option<Instant>,
     /// The sweeps for which the sockets still stay limited.
@@ -123,20 +123,20 @@ impl Backpressure {
         if connection.is_peer() {
             return;
         }
-        let answer_bytes = connection.answer_bytes();
+        let reply_bytes = connection.reply_bytes();
         let pending = connection.pending_input();
         let memory = &mut connection.memory;
         if memory.upload.is_some_and(|upload| upload.request_number != pending.request_number || pending.bytes == 0) {
             self.end_upload(memory);
         }
-        let request_bytes = memory.buffered_bytes.saturating_sub(answer_bytes + lowered!(UNCOUNTED_BYTES));
+        let request_bytes = memory.buffered_bytes.saturating_sub(reply_bytes + lowered!(UNCOUNTED_BYTES));
         let window_bytes = pending.unreserved_bytes.filter(|_| pending.bytes > 0);
         let exempt_bytes = window_bytes.map_or(0, |bytes| bytes + lowered!(UPLOAD_START_BYTES))
             + if memory.has_had_slow_turn { lowered!(SLOW_UPLOAD_BYTES) } else { 0 };
         let counted = CountedMemory {
             request_bytes,
             exempt_bytes: exempt_bytes.min(request_bytes),
-            answer_bytes: answer_bytes.saturating_sub(lowered!(UNCOUNTED_BYTES)),
+            reply_bytes: reply_bytes.saturating_sub(lowered!(UNCOUNTED_BYTES)),
             ..memory.counted
         };
         self.ledger.replace(&mut memory.counted, counted);
@@ -343,14 +343,14 @@ impl ConnectionTable {
         Some((connection, bytes_max))
     }
 
-    /// Lets a client wait until there is memory for an answer of `answer_bytes`.
+    /// Lets a client wait until there is memory for a reply of `reply_bytes`.
     #[cold]
-    pub fn await_answer_memory(&mut self, id: ConnectionId, answer_bytes: usize) {
+    pub fn await_reply_memory(&mut self, id: ConnectionId, reply_bytes: usize) {
         if let Some(connection) = self.slots.get_mut(id)
             && !std::mem::replace(&mut connection.memory.is_waiting_reader, true)
         {
-            let is_large = answer_bytes > lowered!(MODERATE_BYTES);
-            self.backpressure.waiting_readers[usize::from(is_large)].push_back((id, answer_bytes));
+            let is_large = reply_bytes > lowered!(MODERATE_BYTES);
+            self.backpressure.waiting_readers[usize::from(is_large)].push_back((id, reply_bytes));
         }
     }
 
@@ -366,7 +366,7 @@ impl ConnectionTable {
         let backpressure = &mut self.backpressure;
         let (port, loops) = (&backpressure.ledger.port, backpressure.ledger.loops);
         published.request_bytes.replace(&mut backpressure.published.request_bytes, port.request_bytes / loops);
-        published.answer_bytes.replace(&mut backpressure.published.answer_bytes, port.answer_bytes / loops);
+        published.reply_bytes.replace(&mut backpressure.published.reply_bytes, port.reply_bytes / loops);
         let is_short = backpressure.must_limit_sockets() || backpressure.has_waiting_clients();
         let is_beginning = is_short && backpressure.limited_sweeps == 0;
         if is_short {
@@ -424,8 +424,8 @@ impl ConnectionTable {
                 self.make_ready(id);
             }
         }
-        let mut used_bytes = port.answer_bytes;
-        let limits = [port.moderate_answer_bytes_max(AnswerKind::Read), port.answer_bytes_max(AnswerKind::Read)];
+        let mut used_bytes = port.reply_bytes;
+        let limits = [port.moderate_reply_bytes_max(ReplyKind::Read), port.reply_bytes_max(ReplyKind::Read)];
         for (queue, bytes_max) in limits.into_iter().enumerate() {
             // A sweep frees the memory of stalled readers, and the oldest waiting readers may have stalled too. So that memory goes to
             // the newest readers without unread output.
@@ -434,13 +434,13 @@ impl ConnectionTable {
                 let readers = &mut self.backpressure.waiting_readers[queue];
                 let has_read_all = |id| self.slots.get(id).is_some_and(|client| client.memory.kernel.output_bytes == 0);
                 position = readers.range(..position).rposition(|(id, _)| has_read_all(*id)).unwrap_or(0);
-                let Some((id, answer_bytes)) = readers.remove(position) else { break };
+                let Some((id, reply_bytes)) = readers.remove(position) else { break };
                 let Some(connection) = self.slots.get_mut(id) else { continue };
                 connection.memory.is_waiting_reader = false;
                 if let Some(client) = connection.ordered() {
-                    client.pipeline.requests.admit_moderate_answer();
+                    client.pipeline.requests.admit_moderate_reply();
                 }
-                used_bytes += answer_bytes;
+                used_bytes += reply_bytes;
                 self.make_ready(id);
             }
         }

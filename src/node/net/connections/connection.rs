@@ -27,7 +27,7 @@ use crate::connections::deadlines::OutputDeadline;
 use crate::connections::transport::Transport;
 use crate::listening::ConnectionPool;
 use crate::memory::socket_buffers::UNLIMITED_WRITE_BYTES;
-use crate::{ConnectionProtocol, OrderedClient, OutputPool, PendingInput, SharedOutput, UnreadAnswer};
+use crate::{ConnectionProtocol, OrderedClient, OutputPool, PendingInput, SharedOutput, UnreadReply};
 
 #[derive(Debug)]
 pub struct OpenConnection {
@@ -68,11 +68,11 @@ pub struct OpenConnection {
     /// The sequence number of a partly received request, and the time at which the loop first saw that request.
     pub(super) incomplete_request: Option<(u64, Instant)>,
     pub(super) output_deadline: OutputDeadline,
-    /// The answers that wait in the output. The metrics record their delay when the output is written.
+    /// The replies that wait in the output. The metrics record their delay when the output is written.
     pub unwritten: Unwritten,
-    /// A read request whose answer is not written yet. If the client reads slowly, the log of slow requests reports
+    /// A read request whose reply is not written yet. If the client reads slowly, the log of slow requests reports
     /// this request.
-    pub unread: Option<UnreadAnswer>,
+    pub unread: Option<UnreadReply>,
 }
 
 /// The use of a connection, with the buffers for that use.
@@ -113,7 +113,7 @@ pub struct PeerInput {
     pub from: NodeId,
     pub instance: InstanceId,
     pub input: BytesMut,
-    /// The answer to the peer's handshake.
+    /// The reply to the peer's handshake.
     pub output: BytesMut,
 }
 
@@ -223,10 +223,10 @@ impl OpenConnection {
     }
 
     /// The part of [`OpenConnection::buffered_bytes`] that only the client's reading can free.
-    pub fn answer_bytes(&self) -> usize {
+    pub fn reply_bytes(&self) -> usize {
         match &self.role {
-            ConnectionRole::Ordered(client) => client.pipeline.requests.answer_bytes() + self.transport.unsent_bytes(),
-            ConnectionRole::Multiplexed(client) => client.answer_bytes() + self.transport.unsent_bytes(),
+            ConnectionRole::Ordered(client) => client.pipeline.requests.reply_bytes() + self.transport.unsent_bytes(),
+            ConnectionRole::Multiplexed(client) => client.reply_bytes() + self.transport.unsent_bytes(),
             ConnectionRole::Lingering { .. } => self.buffered_bytes(),
             _ => 0,
         }
@@ -273,7 +273,7 @@ impl OpenConnection {
     }
 
     /// Whether the node should wait for this connection before it stops. An early close would drop the unwritten
-    /// output. If the socket has unread input, a close also resets the connection. The reset can destroy answers that
+    /// output. If the socket has unread input, a close also resets the connection. The reset can destroy replies that
     /// the other side has not read yet.
     pub fn delays_stop(&self) -> bool {
         self.has_output() || matches!(self.role, ConnectionRole::Lingering { reason: CloseReason::Stopping, .. })

@@ -1,6 +1,6 @@
 //! The deadlines that keep a slow or silent client from holding a connection for ever.
 //!
-//! A client must complete each request in time, and must read its answers in time. TLS handshakes and lingering
+//! A client must complete each request in time, and must read its replies in time. TLS handshakes and lingering
 //! connections have deadlines too. A *lingering* connection sends its last output, and waits for the other side to
 //! close. The event loop updates a connection's deadlines after each write, and closes the overdue connections once in
 //! each *turn* (one pass through the loop).
@@ -25,9 +25,9 @@ use crate::connections::{ConnectionTable, earliest};
 /// begins with `SET` may belong to the line protocol, or come from `redis-cli --pipe`.
 const DETECTION_WAIT: Duration = Duration::from_millis(200);
 
-/// Checks that the other side reads its answers. When a deadline starts, the loop notes the size of the buffered
+/// Checks that the other side reads its replies. When a deadline starts, the loop notes the size of the buffered
 /// output. All of these bytes must be written before the deadline. Mere progress is not enough, because a client could
-/// then read one byte a minute and hold its answers for ever.
+/// then read one byte a minute and hold its replies for ever.
 #[derive(Debug, Default)]
 pub(super) struct OutputDeadline {
     /// Bytes written since the connection began.
@@ -153,7 +153,7 @@ impl OpenConnection {
         }
     }
 
-    /// Gives the other side more time for its incomplete request, and for reading its answers.
+    /// Gives the other side more time for its incomplete request, and for reading its replies.
     fn postpone_deadlines(&mut self, pause: Duration) {
         if let Some((_, since)) = &mut self.incomplete_request {
             *since += pause;

@@ -1,6 +1,6 @@
 //! Detects the time for which the process was stopped, for example together with its virtual machine.
 //!
-//! During such a pause, the node can neither read requests nor write answers. So the pause must not count against a
+//! During such a pause, the node can neither read requests nor write replies. So the pause must not count against a
 //! client's deadline.
 //!
 //! While any connection has a deadline, its event loop takes a *turn* (one pass through the loop) at least every

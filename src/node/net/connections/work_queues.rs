@@ -50,7 +50,7 @@ pub(super) struct WorkQueues {
 pub(super) struct WorkQueue {
     /// The ready list: connections with unread input, or with other work left.
     pub ready: VecDeque<ConnectionId>,
-    /// The write list: the loop encodes and writes the answers of these connections, and updates their deadlines.
+    /// The write list: the loop encodes and writes the replies of these connections, and updates their deadlines.
     pub to_write: VecDeque<ConnectionId>,
 }
 

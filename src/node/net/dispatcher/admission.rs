@@ -37,7 +37,7 @@ pub struct Admission {
     /// Exchanges claims with the other loops. It is `None` if the port has only this loop.
     share: Option<BudgetShare>,
     memory_pressure: MemoryPressure,
-    /// The expected size of all answers that one ordered connection may have open.
+    /// The expected size of all replies that one ordered connection may have open.
     pub(crate) pipelined_answers_bytes_max: usize,
     /// How many of the `requests` are polls that wait for a change. Such polls don't count against the limit, because
     /// each connection or call has at most one waiting poll.
@@ -64,8 +64,8 @@ impl Admission {
         self.share = Some(share);
     }
 
-    /// Counts a refused read. The read has got `busy`, because the buffers have no space for its answer.
-    pub fn count_refused_answer(&self) {
+    /// Counts a refused read. The read has got `busy`, because the buffers have no space for its reply.
+    pub fn count_refused_reply(&self) {
         self.refusals.count(CapacityLimit::Buffers);
     }
 
@@ -141,7 +141,7 @@ impl Admission {
     }
 
     /// Counts one more request without a check. Either the caller has checked [`Admission::has_capacity`], or the
-    /// request fetches the next part of an answer, which can't be refused halfway.
+    /// request fetches the next part of a reply, which can't be refused halfway.
     pub fn take(&mut self) {
         self.requests += 1;
     }

@@ -13,7 +13,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use raftkv_api::access::{Caller, Identity};
-use raftkv_api::{Answer, Request};
+use raftkv_api::{ReplyResult, Request};
 use raftkv_base::limits::SCAN_VISITS_MAX;
 use raftkv_base::{Moment, Revision};
 use raftkv_interthread::SharedState;
@@ -27,7 +27,7 @@ use crate::dispatcher::scheduler::demand::SCAN_COST_BYTES;
 use crate::dispatcher::waiting::CallRequest;
 use crate::dispatcher::write_pattern::StepWrites;
 use crate::limits::TURN_READ_COST_BYTES;
-use crate::{AnswerKind, CallTag, Dispatcher, OutputPool, PortMemory, UnreadAnswer};
+use crate::{CallTag, Dispatcher, OutputPool, PortMemory, ReplyKind, UnreadReply};
 
 /// Facts about the port, for use by a connection's protocol.
 #[derive(Clone, Copy, Debug, Default)]
@@ -87,9 +87,9 @@ pub struct RequestContext<'a> {
     /// The protocol sets this flag while an upload needs [`widen_window`](crate::MultiplexedProtocol::widen_window).
     pub awaits_window: bool,
     pub(crate) has_waiting_call: Cell<bool>,
-    /// A large answer that the loop has read under the lease. The loop measures how long the client takes to receive
-    /// this answer.
-    pub(crate) unread: Option<Box<UnreadAnswer>>,
+    /// A large reply that the loop has read under the lease. The loop measures how long the client takes to receive
+    /// this reply.
+    pub(crate) unread: Option<Box<UnreadReply>>,
     /// The caller of the last request in this step. The loop charges the connection's work to this caller.
     pub(crate) caller: Option<Caller>,
     /// The writes of this step.
@@ -167,10 +167,10 @@ impl<'a> RequestContext<'a> {
         Some(UnmatchedCertificate::new((self.remote.certificate_name)()?, &self.dispatcher.shared))
     }
 
-    /// Submits a request, which must have passed [`Request::check`]. Returns the answer if it is available at once.
-    /// Otherwise [`crate::MultiplexedProtocol::on_answer`] gets the answer later, with this `tag`.
+    /// Submits a request, which must have passed [`Request::check`]. Returns the reply if it is available at once.
+    /// Otherwise [`crate::MultiplexedProtocol::on_reply`] gets the reply later, with this `tag`.
     #[inline]
-    pub fn ask(&mut self, tag: CallTag, caller: Caller, request: Request) -> Option<Answer> {
+    pub fn ask(&mut self, tag: CallTag, caller: Caller, request: Request) -> Option<ReplyResult> {
         self.ask_until(tag, caller, request, None)
     }
 
@@ -182,11 +182,11 @@ impl<'a> RequestContext<'a> {
         caller: Caller,
         request: Request,
         deadline: Option<Moment>,
-    ) -> Option<Answer> {
+    ) -> Option<ReplyResult> {
         self.note_caller(caller);
         if let Some(reply) = self.dispatcher.read_by_lease(caller, &request, self.clock) {
             if is_large(&reply) {
-                self.unread = UnreadAnswer::new(&request, caller).map(Box::new);
+                self.unread = UnreadReply::new(&request, caller).map(Box::new);
             }
             return Some(reply.result);
         }
@@ -240,9 +240,9 @@ impl<'a> RequestContext<'a> {
         (self.clock)()
     }
 
-    /// Whether this answer may begin. If not, the call must wait, and the port closes the clients that have stopped reading.
+    /// Whether this reply may begin. If not, the call must wait, and the port closes the clients that have stopped reading.
     #[inline]
-    pub fn request_memory(&self, kind: AnswerKind, bytes: usize) -> bool {
+    pub fn request_memory(&self, kind: ReplyKind, bytes: usize) -> bool {
         let has_memory = bytes <= self.port.memory.admitted_bytes(kind);
         if !has_memory {
             self.output_pool().count_wait();
@@ -278,7 +278,7 @@ impl<'a> RequestContext<'a> {
     }
 
     /// Removes the requests of this call from the fair queues, and returns their number. The removed requests get no
-    /// answer.
+    /// reply.
     pub fn withdraw(&mut self, call: u32) -> usize {
         self.dispatcher.withdraw_call(self.connection, call)
     }

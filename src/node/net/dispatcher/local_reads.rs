@@ -8,9 +8,9 @@
 //!
 //! A read by lease has three steps. [`SharedState`] explains why they are safe.
 //!
-//! 1. Take the lock of the state, and read. Don't send the answers to the client yet.
+//! 1. Take the lock of the state, and read. Don't send the replies to the client yet.
 //! 2. Sample the clock.
-//! 3. If the lease was still valid at that time, keep the answers. Otherwise withdraw them, and send the requests to
+//! 3. If the lease was still valid at that time, keep the replies. Otherwise withdraw them, and send the requests to
 //!    consensus.
 //!
 //! A multiplexed connection (HTTP or gRPC) takes these steps for each read. An ordered connection (lines, frames or
@@ -53,12 +53,12 @@ pub(super) fn read_one(
     if !request.describe().is_short_read() {
         return None;
     }
-    let reply = shared.served.read(caller, |view| view.answer(request, None))?;
+    let reply = shared.served.read(caller, |view| view.reply(request, None))?;
     confirm(shared, reply, clock())
 }
 
 /// Answers the reads at the front of `reads`, after consensus has sent the `confirmation` for their read round. Appends
-/// the answers to `replies`, which must be empty. `replies` stays empty if consensus must answer the first read.
+/// the replies to `replies`, which must be empty. `replies` stays empty if consensus must answer the first read.
 pub(super) fn read_confirmed<'a>(
     shared: &SharedState,
     caller: Caller,
@@ -88,7 +88,7 @@ pub(super) fn read_some<'a>(
 ) -> Option<()> {
     let mut keys = 0;
     for request in reads {
-        let Some(reply) = view.answer(request, leader) else { break };
+        let Some(reply) = view.reply(request, leader) else { break };
         keys += decompression_bytes(request, &reply) / TURN_READ_COST_BYTES;
         replies.push(reply);
         // Reading one range can take as long as reading a whole batch of single keys. So a range ends the batch.

@@ -1,4 +1,4 @@
-//! The dispatcher decides where each client request goes, and passes each answer back to the connections that wait for
+//! The dispatcher decides where each client request goes, and passes each reply back to the connections that wait for
 //! it.
 //!
 //! Each event loop owns one [`Dispatcher`], which serves all protocols. The dispatcher is pure: it touches no socket
@@ -34,9 +34,9 @@
 //! | `write_pattern` | classifies a connection: few small writes, or a flood of writes |
 //! | `local_reads` | reads the applied state, under a lease or after a confirmation |
 //! | `read_rounds` | holds reads until consensus has confirmed the state |
-//! | `write_groups` | joins small writes into one request, and splits its answer |
+//! | `write_groups` | joins small writes into one request, and splits its reply |
 //! | `outgoing` | the queue of events for consensus and the watch engine |
-//! | `replies`, `recipients` | passes each answer to its connections; the interface to those connections |
+//! | `replies`, `recipients` | passes each reply to its connections; the interface to those connections |
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -90,7 +90,7 @@ enum HeldReads {
 /// 1. Before the first request, call [`Self::join_group`] if the port has several loops.
 /// 2. Begin each turn with [`Self::begin_turn`]. A turn is one pass of the event loop. Steps 3 to 6 may then come in
 ///    any order, and any number of times.
-/// 3. Serve an **ordered connection** after it has got input or answers. The following methods all use the same list,
+/// 3. Serve an **ordered connection** after it has got input or replies. The following methods all use the same list,
 ///    `pending`. The list must contain no request of another connection.
 ///    1. Call [`Self::refresh_user`], so that the requests run as the right user.
 ///    2. Call [`Self::read_gets`]. If it returns a batch, call [`Self::confirm_gets`], whose clock must be sampled *after*
@@ -100,11 +100,11 @@ enum HeldReads {
 ///       requests to `pending`. To answer the reads among them, refresh
 ///       the user again, and call [`Self::read_pending`] and [`Self::confirm_pending`] by the rules of the previous step.
 ///    4. Call [`Self::submit`], even if `pending` is empty. A watch may be waiting for a change, and would delay the
-///       answers to later requests. `submit` also ends that wait.
+///       replies to later requests. `submit` also ends that wait.
 /// 4. Serve a **multiplexed connection** through a new [`RequestContext`](crate::RequestContext). Create the context
 ///    after the protocol has got its input, because the reads of one context share one check of the lease.
-/// 5. Pass each answer to [`Self::on_reply`], exactly once, and even if its connection has closed. Only the answer
-///    frees the request's part of the limits. Offer each answer to the watch engine first. The engine keeps the answers
+/// 5. Pass each reply to [`Self::on_reply`], exactly once, and even if its connection has closed. Only the reply
+///    frees the request's part of the limits. Offer each reply to the watch engine first. The engine keeps the replies
 ///    to its own requests.
 /// 6. When a connection ends, call [`Self::close_ordered`] before you drop its [`OrderedClient`](crate::OrderedClient).
 ///    For a multiplexed connection, let its protocol withdraw its calls, and then call [`Self::close_multiplexed`].
@@ -204,7 +204,7 @@ impl Dispatcher {
         self.scheduler.is_drained() && self.waiting.count() == 0 && self.waiting.bytes() == 0
     }
 
-    /// Sets the port's budget for buffers, from which the limits on requests and on pipelined answers follow.
+    /// Sets the port's budget for buffers, from which the limits on requests and on pipelined replies follow.
     pub fn set_budget(&mut self, memory: &PortMemory) {
         self.waiting.set_budget(memory.budget_bytes);
         // The node copies each admitted write several times, outside the budget. So the windows borrow no memory.
@@ -232,7 +232,7 @@ impl Dispatcher {
         }
     }
 
-    /// Counts an answer in the metrics, and frees its part of the limit on requests. The answer completes `requests`
+    /// Counts a reply in the metrics, and frees its part of the limit on requests. The reply completes `requests`
     /// client requests; a write group contains several requests. [`Admission`] has counted them as `admitted` requests.
     #[inline]
     fn count_reply(&mut self, reply: &Reply, requests: u32, admitted: u32) {

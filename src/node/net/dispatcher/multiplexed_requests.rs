@@ -7,7 +7,7 @@
 //! A request leaves at once, waits in a read round, or waits in a fair queue. A *read round* collects short reads until
 //! consensus has confirmed that this node's state is current. An *admission window* limits the work in progress. A
 //! request waits in a fair queue while its window is full. The module `pending_calls` remembers each call until its
-//! answer arrives. The code does no I/O.
+//! reply arrives. The code does no I/O.
 
 use raftkv_api::access::Caller;
 use raftkv_api::{CapacityLimit, Error, ErrorCode, Reply, Request, Subject};
@@ -31,8 +31,8 @@ enum CallRoute {
 }
 
 impl Dispatcher {
-    /// Chooses the route of a request, and sends or queues the request. If this method returns `Ok`, the answer comes
-    /// later. If it returns an error, that error is the answer. If the request is still in the fair queue at its
+    /// Chooses the route of a request, and sends or queues the request. If this method returns `Ok`, the reply comes
+    /// later. If it returns an error, that error is the reply. If the request is still in the fair queue at its
     /// `deadline`, it gets `timeout`. Each write is added to the totals in `writes`.
     #[inline]
     pub(super) fn submit_call(
@@ -93,7 +93,7 @@ impl Dispatcher {
     }
 
     /// Removes the requests of a call from the fair queues, and returns their number. The removed requests get no
-    /// answer.
+    /// reply.
     pub(super) fn withdraw_call(&mut self, id: ConnectionId, call: u32) -> usize {
         let mut withdrawn = 0;
         while let Some(position) = self.waiting.find_call(id, call)
@@ -137,8 +137,8 @@ impl Dispatcher {
     pub(super) fn start_call(&mut self, call: CallRequest, charge: Charge) -> Result<(), Error> {
         let CallRequest { address, requester, request } = call;
         if let Err(error) = self.count_call(&request) {
-            // The request never reaches consensus, so no answer will free its charge. Free the charge here.
-            self.scheduler.on_answer(charge, &Err(error.clone()));
+            // The request never reaches consensus, so no reply will free its charge. Free the charge here.
+            self.scheduler.on_reply(charge, &Err(error.clone()));
             return Err(error);
         }
         self.pending_calls.set_requester(self.sharing_requester(requester), &mut self.outgoing);

@@ -39,7 +39,7 @@ pub struct OrderedClient {
     waiting_poll: Option<u64>,
     /// The client has used a set of watches, so the watch engine must be told when the connection ends.
     has_watch_set: bool,
-    /// The client has watched keys, so it gets more time to read its answers.
+    /// The client has watched keys, so it gets more time to read its replies.
     pub(crate) has_polled: bool,
     read_order: ReadOrder,
 }
@@ -138,7 +138,7 @@ impl OrderedClient {
         outgoing.push_request(self.id, origin, request, if_not_leading);
     }
 
-    /// Puts an answer into its slot in the pipeline.
+    /// Puts a reply into its slot in the pipeline.
     #[inline]
     pub(super) fn on_reply(&mut self, sequence: u64, reply: Reply, admission: &mut Admission) {
         if self.waiting_poll.take_if(|waiting| *waiting == sequence).is_some() {
@@ -148,7 +148,7 @@ impl OrderedClient {
     }
 
     /// Reacts to a request that has failed with `code`. If this node can't serve, it *drains* the connection: the node
-    /// sends the outstanding answers, and then closes the connection. The client then tries another node.
+    /// sends the outstanding replies, and then closes the connection. The client then tries another node.
     #[cold]
     pub(super) fn on_error(&mut self, code: ErrorCode, shared: &SharedState) {
         if shared.status.is_stopping()
@@ -165,7 +165,7 @@ impl OrderedClient {
     }
 
     /// Makes the watch engine answer the connection's poll now, if the poll would delay a later request or the
-    /// connection's close. Answers leave in order, so a waiting poll delays all later answers.
+    /// connection's close. Replies leave in order, so a waiting poll delays all later replies.
     #[inline]
     pub(super) fn maybe_end_wait(&mut self, admission: &mut Admission, outgoing: &mut OutgoingQueue) {
         if self.waiting_poll.is_some_and(|sequence| !self.pipeline.may_wait(sequence)) {
@@ -209,7 +209,7 @@ impl OrderedClient {
 
     /// Counts the requests at the front of a batch that the loop may answer itself. Call this method when the batch's
     /// round has ended.
-    pub(super) fn answerable_count(&self, held: &[PendingRequest]) -> usize {
+    pub(super) fn replies_that_fit(&self, held: &[PendingRequest]) -> usize {
         match self.read_order {
             ReadOrder::ViaConsensus(_) => 0,
             ReadOrder::Direct | ReadOrder::InRounds(_) => held.iter().take_while(|read| may_join_round(read)).count(),

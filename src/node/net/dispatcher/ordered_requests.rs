@@ -9,7 +9,7 @@
 //! oldest unanswered request. A *simple get* reads one key, and is decoded directly from the input buffer. Other requests
 //! have a *slot* in the connection's request queue.
 //!
-//! | the oldest request | the batch | its answers |
+//! | the oldest request | the batch | its replies |
 //! |---|---|---|
 //! | is a simple get that is still in the input buffer | the simple gets at the front of the input | go straight into the output buffer |
 //! | is a short read with a slot in the request queue | the short reads at the front of `pending` | go into their slots |
@@ -21,7 +21,7 @@ use raftkv_interthread::events::{FromNet, reply_cost_bytes};
 use raftkv_interthread::reads::Unconfirmed;
 
 use super::{Dispatcher, HeldReads, local_reads};
-use crate::{Admission, AnsweredGets, MemoryPressure, OrderedClient, PendingRequest};
+use crate::{Admission, MemoryPressure, OrderedClient, PendingRequest, RepliedGets};
 
 impl Dispatcher {
     /// Updates the connection's user if the cluster's users have changed. If the connection's certificate now names a
@@ -41,37 +41,37 @@ impl Dispatcher {
     }
 
     /// Releases the connection's reads that wait between its writes. It runs each read once on this node's state, only to learn the size
-    /// of the answer.
+    /// of the reply.
     #[inline(never)]
     pub fn interleave_reads(&mut self, client: &mut OrderedClient, pending: &mut Vec<PendingRequest>) {
-        let estimate_answer = |read: &Request| {
+        let estimate_reply = |read: &Request| {
             let reply =
-                self.shared.served.read_confirmed(Caller::NODE, Revision::ZERO, |view| view.answer(read, None))?;
+                self.shared.served.read_confirmed(Caller::NODE, Revision::ZERO, |view| view.reply(read, None))?;
             self.work_bytes += local_reads::work_bytes(read, &reply);
             Some(reply_cost_bytes(&reply))
         };
-        client.pipeline.requests.interleave_reads(&self.admission, pending, estimate_answer);
+        client.pipeline.requests.interleave_reads(&self.admission, pending, estimate_reply);
     }
 
     /// Answers the simple gets at the front of the input, provisionally until [`Dispatcher::confirm_gets`]. Returns `None`
     /// if the input does not begin with such a get, or if this node has no leader lease.
     #[inline]
-    pub fn read_gets(&self, client: &mut OrderedClient) -> Option<Unconfirmed<AnsweredGets>> {
+    pub fn read_gets(&self, client: &mut OrderedClient) -> Option<Unconfirmed<RepliedGets>> {
         // This fast path bypasses the limits on requests and on memory, so it needs capacity under both limits.
         if !self.admission.has_capacity() || self.admission.memory_pressure() != MemoryPressure::Low {
             return None;
         }
         let caller = client.pipeline.caller();
         let gets = client.pipeline.simple_gets()?;
-        self.shared.served.read(caller, |view| gets.answer(view, &self.shared.read_samples))
+        self.shared.served.read(caller, |view| gets.reply(view, &self.shared.read_samples))
     }
 
-    /// Makes the answers to `gets` final, and returns their number. Returns `None` if `clock` shows that the lease has
-    /// expired. The answers are then withdrawn, and the gets stay in the input.
+    /// Makes the replies to `gets` final, and returns their number. Returns `None` if `clock` shows that the lease has
+    /// expired. The replies are then withdrawn, and the gets stay in the input.
     pub fn confirm_gets(
         &mut self,
         client: &mut OrderedClient,
-        gets: Unconfirmed<AnsweredGets>,
+        gets: Unconfirmed<RepliedGets>,
         clock: impl FnOnce() -> Moment,
     ) -> Option<usize> {
         let Some(gets) = self.check_lease(gets, clock) else {
@@ -112,7 +112,7 @@ impl Dispatcher {
         for (read, reply) in pending.drain(..replies.len()).zip(replies) {
             on_read(&read.request);
             work_bytes += local_reads::work_bytes(&read.request, &reply);
-            self.answer_locally(client, &read, reply);
+            self.reply_locally(client, &read, reply);
         }
         Some(work_bytes)
     }
@@ -125,9 +125,9 @@ impl Dispatcher {
         local_reads::confirm(&self.shared, batch, clock())
     }
 
-    /// Gives the connection an answer that the loop has read itself.
+    /// Gives the connection a reply that the loop has read itself.
     #[inline]
-    pub(super) fn answer_locally(&mut self, client: &mut OrderedClient, read: &PendingRequest, reply: Reply) {
+    pub(super) fn reply_locally(&mut self, client: &mut OrderedClient, read: &PendingRequest, reply: Reply) {
         self.count_request(&read.request);
         self.count_reply(&reply, read.requests, read.admitted.into());
         client.on_reply(read.sequence, reply, &mut self.admission);

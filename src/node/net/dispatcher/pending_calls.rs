@@ -1,4 +1,4 @@
-//! Remembers which HTTP and gRPC calls wait for which answer from consensus.
+//! Remembers which HTTP and gRPC calls wait for which reply from consensus.
 //!
 //! Each request gets its own *handle*, which becomes its [`ReplyAddress`]. Consensus keeps an order only among requests
 //! with the same address. So the calls of a connection stay independent. For example, any number of its *polls* can
@@ -11,7 +11,7 @@
 
 use std::collections::BTreeMap;
 
-use raftkv_api::{Answer, ReadBy, Request, WriteGroup};
+use raftkv_api::{ReadBy, ReplyResult, Request, WriteGroup};
 use raftkv_base::Moment;
 use raftkv_interthread::events::{Charge, ConnectionId, LoopId, Origin, ReplyAddress, RequestHandle, Requester};
 use smallvec::{SmallVec, smallvec};
@@ -26,7 +26,7 @@ use crate::{Admission, CallTag, Recipients};
 pub(super) type CallAddress = (ConnectionId, CallTag);
 type Calls = SmallVec<[CallAddress; 1]>;
 
-/// A request that has been sent, and the calls that wait for its answer.
+/// A request that has been sent, and the calls that wait for its reply.
 struct SentRequest {
     calls: Calls,
     kind: RequestKind,
@@ -128,7 +128,7 @@ impl PendingCalls {
     }
 
     /// Adds a get. If the get equals the joinable get, the two calls share one request. The shared request has not been
-    /// sent yet, so its answer is new enough for both calls.
+    /// sent yet, so its reply is new enough for both calls.
     pub fn add_get(&mut self, get: Request, call: CallAddress, charge: Charge, outgoing: &mut OutgoingQueue) {
         match &mut self.get {
             Some(open) if open.request == get => open.add_call(call, charge),
@@ -205,7 +205,7 @@ impl PendingCalls {
         handle
     }
 
-    /// The calls that wait for the answer to this request. Returns `None` if the request has been answered already.
+    /// The calls that wait for the reply to this request. Returns `None` if the request has been answered already.
     pub fn calls(&self, handle: RequestHandle) -> Option<&[CallAddress]> {
         self.sent.get(handle).map(|sent| &sent.calls[..])
     }
@@ -214,29 +214,29 @@ impl PendingCalls {
         self.sent.get(handle).is_some_and(|sent| matches!(sent.kind, RequestKind::Write | RequestKind::WriteGroup))
     }
 
-    /// The handles of all requests without an answer.
+    /// The handles of all requests without a reply.
     pub fn ids(&self) -> Vec<RequestHandle> {
         self.sent.ids()
     }
 
-    /// Passes an answer to all calls that wait for it. Each call of a write group gets the result of its own write.
-    pub fn answer(
+    /// Passes a reply to all calls that wait for it. Each call of a write group gets the result of its own write.
+    pub fn reply(
         &mut self,
         handle: RequestHandle,
-        mut answer: Answer,
+        mut reply: ReplyResult,
         admission: &mut Admission,
         recipients: &mut impl Recipients,
     ) {
         let Some(SentRequest { mut calls, kind }) = self.sent.remove(handle) else { return };
         if kind == RequestKind::WriteGroup
-            && let Some(results) = write_groups::split(&mut answer, calls.len())
+            && let Some(results) = write_groups::split(&mut reply, calls.len())
         {
             for ((id, tag), result) in calls.into_iter().zip(results) {
-                recipients.on_answer(id, tag, result);
+                recipients.on_reply(id, tag, result);
             }
             return;
         }
-        // The last call gets the answer itself, so a single call needs no clone.
+        // The last call gets the reply itself, so a single call needs no clone.
         let (last_id, last_tag) = calls.pop().expect("each request has at least one call");
         if kind == RequestKind::Poll {
             admission.end_wait();
@@ -245,7 +245,7 @@ impl PendingCalls {
                 self.polls.remove(&(last_id, last_tag.call));
             }
         }
-        calls.into_iter().for_each(|(id, tag)| recipients.on_answer(id, tag, answer.clone()));
-        recipients.on_answer(last_id, last_tag, answer);
+        calls.into_iter().for_each(|(id, tag)| recipients.on_reply(id, tag, reply.clone()));
+        recipients.on_reply(last_id, last_tag, reply);
     }
 }

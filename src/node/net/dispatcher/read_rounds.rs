@@ -1,7 +1,7 @@
 //! Lets an event loop answer short reads, such as gets, on a node without a leader lease. A follower is such a node.
 //!
 //! The loop collects the reads that arrive together in a *read round*. The loop then sends consensus one linearizable
-//! read for the whole round, the *confirmation request*. The answer, a [`Confirmation`], names a revision. This
+//! read for the whole round, the *confirmation request*. The reply, a [`Confirmation`], names a revision. This
 //! revision includes every write that was acknowledged before the round. The loop then executes the reads itself.
 //!
 //! The state normally only moves forward, but a snapshot can replace it. So `local_reads` checks that the state still
@@ -18,7 +18,7 @@ use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{Moment, Revision};
 use raftkv_interthread::events::{FromNet, LoopId, Origin, ReplyAddress, Requester};
 
-/// The answer of consensus for one round.
+/// The reply of consensus for one round.
 #[derive(Debug)]
 pub enum Confirmation {
     /// A state with at least this revision may answer the reads.
@@ -31,7 +31,7 @@ pub enum Confirmation {
 }
 
 impl Confirmation {
-    /// The leader that the answers to the reads must name.
+    /// The leader that the replies to the reads must name.
     pub fn leader(&self) -> Option<&Leader> {
         if let Confirmation::Given { leader, .. } = self { leader.as_ref() } else { None }
     }
@@ -51,7 +51,7 @@ pub struct ReadRounds<Reads> {
     address: ReplyAddress,
     /// The round that new reads join.
     open: Vec<Reads>,
-    /// The rounds whose confirmation request has been sent, oldest first. Each round stores its answer when the answer
+    /// The rounds whose confirmation request has been sent, oldest first. Each round stores its reply when the reply
     /// arrives. The rounds end in this order, so that the reads of a connection keep their order.
     closed: VecDeque<(Vec<Reads>, Option<Confirmation>)>,
     /// The number of the first closed round. A confirmation request carries the number of its round as its sequence
@@ -89,7 +89,7 @@ impl<Reads> ReadRounds<Reads> {
         })
     }
 
-    /// Stores the answer to a confirmation request in the request's round.
+    /// Stores the reply to a confirmation request in the request's round.
     pub fn on_reply(&mut self, origin: &Origin, reply: Reply) {
         let confirmation = match &reply.result {
             Ok(Outcome::Value { revision, .. }) => Confirmation::Given { revision: *revision, leader: reply.leader },
@@ -99,19 +99,19 @@ impl<Reads> ReadRounds<Reads> {
             _ => Confirmation::Declined,
         };
         let index = origin.sequence.checked_sub(self.first_number).and_then(|index| usize::try_from(index).ok());
-        if let Some((_, answer)) = index.and_then(|index| self.closed.get_mut(index)) {
-            *answer = Some(confirmation);
+        if let Some((_, awaited)) = index.and_then(|index| self.closed.get_mut(index)) {
+            *awaited = Some(confirmation);
         }
     }
 
     /// Removes the oldest round, if consensus has answered its confirmation request.
-    pub fn take_answered(&mut self) -> Option<(Vec<Reads>, Confirmation)> {
+    pub fn take_replied(&mut self) -> Option<(Vec<Reads>, Confirmation)> {
         let confirmation = self.closed.front_mut()?.1.take()?;
         self.first_number += 1;
         self.closed.pop_front().map(|(held, _)| (held, confirmation))
     }
 
-    /// Removes the reads of all closed rounds, because the node stops. Later answers for these rounds are ignored.
+    /// Removes the reads of all closed rounds, because the node stops. Later replies for these rounds are ignored.
     pub fn take_all(&mut self) -> Vec<Reads> {
         self.first_number += self.closed.len() as u64;
         self.closed.drain(..).flat_map(|(held, _)| held).collect()
@@ -135,9 +135,9 @@ mod tests {
         let value = Outcome::Value { revision: Revision(7), found: None };
         rounds.on_reply(&third, Reply { result: Ok(value), leader: None });
         rounds.on_reply(&second, Reply::refused(ErrorCode::NotLeader, "its state is wrong", None));
-        assert!(rounds.take_answered().is_none());
+        assert!(rounds.take_replied().is_none());
         rounds.on_reply(&first, Reply::refused(ErrorCode::Timeout, "no leader answers", None));
-        let (held, results): (Vec<_>, Vec<_>) = std::iter::from_fn(|| rounds.take_answered()).unzip();
+        let (held, results): (Vec<_>, Vec<_>) = std::iter::from_fn(|| rounds.take_replied()).unzip();
         assert_eq!(held, [[1], [2], [3]]);
         use Confirmation::{Declined, Failed, Given};
         assert!(matches!(results[..], [Failed(_), Declined, Given { revision: Revision(7), .. }]), "{results:?}");

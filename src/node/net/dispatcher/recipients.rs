@@ -1,4 +1,4 @@
-//! The interface through which the dispatcher hands answers to connections.
+//! The interface through which the dispatcher hands replies to connections.
 //!
 //! The dispatcher routes the requests of an event loop's clients, but owns no connection. So its caller passes in a
 //! [`Recipients`]. The event loop implements the trait with its connection table (`clients/recipients.rs`). The
@@ -6,12 +6,12 @@
 //!
 //! Connections are of two kinds: *ordered* (lines, frames or RESP) and *multiplexed* (HTTP or gRPC).
 
-use raftkv_api::Answer;
+use raftkv_api::ReplyResult;
 use raftkv_interthread::events::ConnectionId;
 
-use crate::{CallTag, MemoryPressure, OrderedClient, UnreadAnswer};
+use crate::{CallTag, MemoryPressure, OrderedClient, UnreadReply};
 
-/// The connections of one loop, as the receivers of answers. A loop with only one kind of connection can leave out the
+/// The connections of one loop, as the receivers of replies. A loop with only one kind of connection can leave out the
 /// methods for the other kind.
 pub trait Recipients {
     /// The ordered connection with this id, or `None` if it has ended.
@@ -25,7 +25,7 @@ pub trait Recipients {
     }
 
     /// Reports that consensus has answered requests of an ordered connection. `requests` is their number. The loop must
-    /// write these answers to the socket.
+    /// write these replies to the socket.
     fn on_replied(&mut self, _id: ConnectionId, _requests: u32) {}
 
     /// Whether the socket of an ordered connection holds further input that the next turn will read.
@@ -39,18 +39,18 @@ pub trait Recipients {
 
     /// Reports the end of a read round for an ordered connection (see `read_rounds`). Consensus has answered the
     /// round's confirmation request, and the loop has then answered reads itself. `reads` is their number. `large`
-    /// describes the first answer that is large enough to fill the socket.
+    /// describes the first reply that is large enough to fill the socket.
     ///
-    /// Returns the memory pressure after these answers, or `None` if the caller has no buffer budget.
+    /// Returns the memory pressure after these replies, or `None` if the caller has no buffer budget.
     fn on_round_ended(
         &mut self,
         _id: ConnectionId,
         _reads: usize,
-        _large: Option<UnreadAnswer>,
+        _large: Option<UnreadReply>,
     ) -> Option<MemoryPressure> {
         None
     }
 
-    /// Takes the answer to a request of a multiplexed connection. The connection may have ended meanwhile.
-    fn on_answer(&mut self, _id: ConnectionId, _tag: CallTag, _answer: Answer) {}
+    /// Takes the reply to a request of a multiplexed connection. The connection may have ended meanwhile.
+    fn on_reply(&mut self, _id: ConnectionId, _tag: CallTag, _reply: ReplyResult) {}
 }

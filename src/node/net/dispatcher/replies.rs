@@ -1,6 +1,6 @@
-//! Passes each answer from consensus to the connections that wait for it.
+//! Passes each reply from consensus to the connections that wait for it.
 //!
-//! The address of an answer names one of three receivers:
+//! The address of a reply names one of three receivers:
 //!
 //! - An *ordered* connection (lines, frames or RESP), which has sent the request.
 //! - The calls of *multiplexed* connections (HTTP or gRPC) that share the request.
@@ -18,31 +18,31 @@ use super::{Dispatcher, HeldReads, STOPPED, local_reads};
 use crate::clients::in_flight::is_large;
 use crate::dispatcher::read_rounds::Confirmation;
 use crate::dispatcher::waiting::CallRequest;
-use crate::{PendingRequest, Recipients, UnreadAnswer};
+use crate::{PendingRequest, Recipients, UnreadReply};
 
 impl Dispatcher {
-    /// The connection that waits for the answer with this `address`. If several connections share the request, returns
+    /// The connection that waits for the reply with this `address`. If several connections share the request, returns
     /// the first connection.
     pub fn client_of(&self, address: ReplyAddress) -> Option<ConnectionId> {
         let ReplyAddress::Multiplexed(_, handle) = address else { return address.connection() };
         self.pending_calls.calls(handle)?.first().map(|(connection, _)| *connection)
     }
 
-    /// Frees the request's part of its admission window, and passes the answer to all its receivers. The end of a read
+    /// Frees the request's part of its admission window, and passes the reply to all its receivers. The end of a read
     /// round may add outgoing requests.
     #[inline]
     pub fn on_reply(&mut self, origin: &Origin, reply: Reply, recipients: &mut impl Recipients) {
-        self.scheduler.on_answer(origin.charge, &reply.result);
+        self.scheduler.on_reply(origin.charge, &reply.result);
         match origin.address {
-            ReplyAddress::Connection(_, id) => self.answer_connection(id, origin, reply, recipients),
-            ReplyAddress::Multiplexed(_, handle) => self.answer_calls(handle, reply, recipients),
+            ReplyAddress::Connection(_, id) => self.reply_to_connection(id, origin, reply, recipients),
+            ReplyAddress::Multiplexed(_, handle) => self.reply_to_calls(handle, reply, recipients),
             ReplyAddress::Confirmation(_) => self.on_confirmation(origin, reply, recipients),
         }
     }
 
-    /// Passes an answer to an ordered connection, or drops it if the connection has ended.
+    /// Passes a reply to an ordered connection, or drops it if the connection has ended.
     #[inline]
-    pub(super) fn answer_connection(
+    pub(super) fn reply_to_connection(
         &mut self,
         id: ConnectionId,
         origin: &Origin,
@@ -70,19 +70,19 @@ impl Dispatcher {
         }
     }
 
-    /// Passes an answer to all multiplexed calls that share the request.
-    fn answer_calls(&mut self, handle: RequestHandle, reply: Reply, recipients: &mut impl Recipients) {
+    /// Passes a reply to all multiplexed calls that share the request.
+    fn reply_to_calls(&mut self, handle: RequestHandle, reply: Reply, recipients: &mut impl Recipients) {
         let Some(calls) = self.pending_calls.calls(handle).map(|calls| calls.len() as u32) else { return };
         self.count_reply(&reply, calls, calls);
-        self.pending_calls.answer(handle, reply.result, &mut self.admission, recipients);
+        self.pending_calls.reply(handle, reply.result, &mut self.admission, recipients);
     }
 
-    /// Takes the answer to a read round's confirmation request. Then ends the answered rounds, oldest first, and stops
-    /// at the first round without an answer.
+    /// Takes the reply to a read round's confirmation request. Then ends the answered rounds, oldest first, and stops
+    /// at the first round without a reply.
     #[inline(never)]
     fn on_confirmation(&mut self, origin: &Origin, reply: Reply, recipients: &mut impl Recipients) {
         self.rounds.on_reply(origin, reply);
-        while let Some((round, confirmation)) = self.rounds.take_answered() {
+        while let Some((round, confirmation)) = self.rounds.take_replied() {
             self.end_round(round, &confirmation, recipients);
         }
     }
@@ -111,7 +111,7 @@ impl Dispatcher {
         local_reads::read_confirmed(&self.shared, requester.caller, confirmation, None, [&request], replies);
         if let Some(reply) = replies.pop() {
             self.count_reply(&reply, 1, 1);
-            recipients.on_answer(id, tag, reply.result);
+            recipients.on_reply(id, tag, reply.result);
         } else {
             self.pending_calls.set_requester(requester, &mut self.outgoing);
             self.pending_calls.add_read(request, (id, tag), Charge::NONE, &mut self.outgoing);
@@ -134,30 +134,30 @@ impl Dispatcher {
             client.on_error(error.code, &self.shared);
         }
         let caller = client.pipeline.caller();
-        let answerable_count = client.answerable_count(&batch);
-        let mut answered = 0;
+        let replies_that_fit = client.replies_that_fit(&batch);
+        let mut replied = 0;
         let mut large = None;
         // Each pass holds the lock of the state for a limited number of keys.
-        while answered < answerable_count {
-            let reads = &batch[answered..answerable_count];
+        while replied < replies_that_fit {
+            let reads = &batch[replied..replies_that_fit];
             let requests = reads.iter().map(|read| &read.request);
             local_reads::read_confirmed(&self.shared, caller, confirmation, confirmation.leader(), requests, replies);
             if replies.is_empty() {
                 break;
             }
-            answered += replies.len();
+            replied += replies.len();
             for (read, reply) in reads.iter().zip(replies.drain(..)) {
                 if large.is_none() && is_large(&reply) {
-                    large = UnreadAnswer::new(&read.request, caller);
+                    large = UnreadReply::new(&read.request, caller);
                 }
-                self.answer_locally(client, read, reply);
+                self.reply_locally(client, read, reply);
             }
         }
-        batch.drain(..answered);
+        batch.drain(..replied);
         client.end_hold(&batch);
         self.send(client, &mut batch, &|| Moment::ZERO);
         client.maybe_end_wait(&mut self.admission, &mut self.outgoing);
-        if let Some(pressure) = recipients.on_round_ended(id, answered, large) {
+        if let Some(pressure) = recipients.on_round_ended(id, replied, large) {
             self.set_memory_pressure(pressure);
         }
     }
@@ -175,7 +175,7 @@ impl Dispatcher {
         for handle in self.pending_calls.ids() {
             let code =
                 if self.pending_calls.is_write(handle) { ErrorCode::OutcomeUnknown } else { ErrorCode::ShuttingDown };
-            self.answer_calls(handle, Reply::refused(code, STOPPED, None), recipients);
+            self.reply_to_calls(handle, Reply::refused(code, STOPPED, None), recipients);
         }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! An *admission window* limits the total cost of the requests in progress. A request goes to consensus at once if its
 //! window has capacity. The request then occupies a part of the window, its *charge*. If the window is full, the
-//! request waits in a fair queue. [`Dispatcher::admit_waiting`] admits waiting requests after answers have freed
+//! request waits in a fair queue. [`Dispatcher::admit_waiting`] admits waiting requests after replies have freed
 //! capacity.
 //!
 //! The module `scheduler` contains the windows and the queues. This file connects the scheduler to the connections,
@@ -92,7 +92,7 @@ impl Dispatcher {
         clock: &dyn Fn() -> Moment,
     ) {
         let mut queued_at = None;
-        let answer_bytes = client.pipeline.requests.last_answer_bytes();
+        let reply_bytes = client.pipeline.requests.last_reply_bytes();
         // A client with few bytes of open writes and no further input is a light writer.
         if (1..=LIGHT_BYTES_MAX).contains(&client.pipeline.requests.writing_bytes())
             && client.pipeline.input.bytes.is_empty()
@@ -101,7 +101,7 @@ impl Dispatcher {
         }
         for next in pending.drain(..) {
             self.count_request(&next.request);
-            let mut demand = self.assess(&next.request).map(|demand| demand.expecting(answer_bytes));
+            let mut demand = self.assess(&next.request).map(|demand| demand.expecting(reply_bytes));
             if next.is_interleaved {
                 // Such a read waits for a commit, which must not shrink the window of the other reads.
                 demand = demand.map(|demand| Demand { class: RequestClass::Writes, ..demand });
@@ -220,7 +220,7 @@ impl Dispatcher {
             self.start_call(queued.call, charge)
         };
         if let Err(error) = started {
-            recipients.on_answer(id, tag, Err(error));
+            recipients.on_reply(id, tag, Err(error));
         }
     }
 
@@ -234,14 +234,14 @@ impl Dispatcher {
                 QueuedWork::Call(queued) => {
                     self.waiting.forget_call(&queued);
                     let (id, tag) = queued.call.address;
-                    recipients.on_answer(id, tag, refusal().result);
+                    recipients.on_reply(id, tag, refusal().result);
                 }
                 QueuedWork::Ordered { id, .. } => {
                     let client = recipients.ordered(id).expect("the close of a connection ends its wait");
                     client.pipeline.input.resume();
                     let queued = self.waiting.take_all_ordered(&mut client.queue, &mut self.scheduler);
                     for origin in Vec::from_iter(queued.iter().map(|queued| client.origin_of(&queued.pending))) {
-                        self.answer_connection(id, &origin, refusal(), recipients);
+                        self.reply_to_connection(id, &origin, refusal(), recipients);
                     }
                 }
             }

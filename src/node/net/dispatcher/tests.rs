@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use raftkv_api::{
-    Answer, ErrorCode, IfNotLeading, KeyRange, LeaseCommand, Operation, Outcome, Reply, Request, WatchPoll,
+    ErrorCode, IfNotLeading, KeyRange, LeaseCommand, Operation, Outcome, Reply, ReplyResult, Request, WatchPoll,
 };
 use raftkv_base::limits::{ETCD_LEVEL, PEER_PROTOCOL_LEVEL, WRITE_GROUPS_LEVEL};
 use raftkv_base::{LeaseId, Moment, NodeId, Revision};
@@ -30,7 +30,7 @@ fn connection(slot: u32) -> ConnectionId {
 }
 
 /// The node's clock shows 100.
-fn ask(dispatcher: &mut Dispatcher, slot: u32, call: u32, request: Request) -> Option<Answer> {
+fn ask(dispatcher: &mut Dispatcher, slot: u32, call: u32, request: Request) -> Option<ReplyResult> {
     RequestContext::new(dispatcher, connection(slot), PortState::default(), &|| Moment(100), crate::Remote::LOCAL).ask(
         CallTag { call, part: 0 },
         Default::default(),
@@ -66,8 +66,8 @@ fn take_events(dispatcher: &mut Dispatcher) -> impl Iterator<Item = Outgoing> {
 #[derive(Default)]
 struct Connections {
     ordered: Option<OrderedClient>,
-    /// The slot of each multiplexed connection, with its answer.
-    answers: Vec<(u32, Answer)>,
+    /// The slot of each multiplexed connection, with its reply.
+    replies: Vec<(u32, ReplyResult)>,
 }
 
 impl Recipients for Connections {
@@ -79,15 +79,15 @@ impl Recipients for Connections {
         true
     }
 
-    fn on_answer(&mut self, id: ConnectionId, _: CallTag, answer: Answer) {
-        self.answers.push((id.slot, answer));
+    fn on_reply(&mut self, id: ConnectionId, _: CallTag, reply: ReplyResult) {
+        self.replies.push((id.slot, reply));
     }
 }
 
-fn answer(dispatcher: &mut Dispatcher, origin: Origin, outcome: Outcome) -> Vec<(u32, Answer)> {
+fn reply(dispatcher: &mut Dispatcher, origin: Origin, outcome: Outcome) -> Vec<(u32, ReplyResult)> {
     let mut connections = Connections::default();
     dispatcher.on_reply(&origin, Reply { result: Ok(outcome), leader: None }, &mut connections);
-    connections.answers
+    connections.replies
 }
 
 /// An ordered connection that has sent `input`.
@@ -122,8 +122,8 @@ fn a_get_shares_only_a_request_that_consensus_has_not_got_yet() {
     let [(first, _)] = requests(&mut dispatcher)[..] else { panic!("two gets are one request") };
     ask(&mut dispatcher, 3, 1, get());
     let [(second, _)] = requests(&mut dispatcher)[..] else { panic!("a later get needs a later answer") };
-    assert_eq!(answer(&mut dispatcher, first, value_at(1)), [(1, Ok(value_at(1))), (2, Ok(value_at(1)))]);
-    assert_eq!(answer(&mut dispatcher, second, value_at(2)), [(3, Ok(value_at(2)))]);
+    assert_eq!(reply(&mut dispatcher, first, value_at(1)), [(1, Ok(value_at(1))), (2, Ok(value_at(1)))]);
+    assert_eq!(reply(&mut dispatcher, second, value_at(2)), [(3, Ok(value_at(2)))]);
 }
 
 #[test]
@@ -141,7 +141,7 @@ fn a_queued_call_shows_in_the_gauge_and_leaves_with_the_start_of_its_own_wait() 
     dispatcher.admit_waiting(|| Moment(100), &mut Connections::default());
     assert_eq!(dispatcher.counters.waiting_requests.load(Relaxed), 2);
     for (origin, _) in requests(&mut dispatcher) {
-        answer(&mut dispatcher, origin, Outcome::WriteGroup(vec![Ok(Outcome::Put { revision: Revision(1) })]));
+        reply(&mut dispatcher, origin, Outcome::WriteGroup(vec![Ok(Outcome::Put { revision: Revision(1) })]));
     }
     dispatcher.admit_waiting(|| Moment(200), &mut Connections::default());
     assert_eq!(dispatcher.counters.waiting_requests.load(Relaxed), 0);
@@ -168,7 +168,7 @@ fn the_writes_of_several_connections_are_one_group_once_all_members_can_read_it(
         if let [(origin, Request::WriteGroup(_))] = sent[..] {
             let [first, second] = [1, 2].map(|revision| Ok(Outcome::Put { revision: Revision(revision) }));
             let results = Outcome::WriteGroup(vec![first.clone(), second.clone()]);
-            assert_eq!(answer(&mut dispatcher, origin, results), [(1, first), (2, second)]);
+            assert_eq!(reply(&mut dispatcher, origin, results), [(1, first), (2, second)]);
         }
     }
 }
@@ -180,7 +180,7 @@ fn requests_beyond_the_limit_get_busy_and_waiting_polls_do_not_count() {
     assert_eq!(ask(&mut dispatcher, 1, 6, get()), None);
     assert_eq!(ask(&mut dispatcher, 2, 1, put()).unwrap().unwrap_err().code, ErrorCode::Busy);
     let (origin, _) = requests(&mut dispatcher).pop().unwrap();
-    answer(&mut dispatcher, origin, value_at(1));
+    reply(&mut dispatcher, origin, value_at(1));
     assert_eq!(ask(&mut dispatcher, 2, 1, put()), None);
 }
 
@@ -203,8 +203,7 @@ fn at_the_stop_an_open_write_is_unknown_and_a_later_write_is_refused() {
     ask(&mut dispatcher, 2, 1, put());
     let mut connections = Connections::default();
     dispatcher.stop(&mut connections);
-    let codes: Vec<_> =
-        connections.answers.into_iter().map(|(slot, answer)| (slot, answer.unwrap_err().code)).collect();
+    let codes: Vec<_> = connections.replies.into_iter().map(|(slot, reply)| (slot, reply.unwrap_err().code)).collect();
     assert_eq!(codes, [(1, ErrorCode::ShuttingDown), (2, ErrorCode::OutcomeUnknown)]);
     assert_eq!(ask(&mut dispatcher, 2, 2, put()).unwrap().unwrap_err().code, ErrorCode::ShuttingDown);
 }
@@ -216,13 +215,13 @@ fn both_kinds_of_connections_share_one_confirmation_and_one_limit() {
     dispatcher.join_group(BudgetShare::new(2, 1));
     let mut frame = BytesMut::new();
     raftkv_wire::encode_request(1, &get(), IfNotLeading::Read, &mut frame);
-    let mut connections = Connections { ordered: Some(ordered(&mut dispatcher, &frame)), answers: Vec::new() };
+    let mut connections = Connections { ordered: Some(ordered(&mut dispatcher, &frame)), replies: Vec::new() };
     assert_eq!(ask(&mut dispatcher, 1, 1, get()), None);
     assert_eq!(ask(&mut dispatcher, 1, 2, get()).unwrap().unwrap_err().code, ErrorCode::Busy);
     let [(origin, _)] = requests(&mut dispatcher)[..] else { panic!("both reads wait for one request") };
     assert_eq!(origin.address, ReplyAddress::Confirmation(LoopId::FIRST));
     dispatcher.on_reply(&origin, Reply { result: Ok(value_at(0)), leader: None }, &mut connections);
-    assert_eq!(connections.answers, [(1, Ok(value_at(0)))]);
+    assert_eq!(connections.replies, [(1, Ok(value_at(0)))]);
     assert_eq!(dispatcher.admission().requests(), 0);
 }
 
@@ -236,7 +235,7 @@ fn a_closed_connection_gives_back_each_request_once() {
         assert_eq!(dispatcher.admission().requests(), 1, "consensus still has the get");
     }
     let [(origin, _)] = requests(&mut dispatcher)[..] else { panic!("the writes have waited for the get") };
-    answer(&mut dispatcher, origin, value_at(1));
+    reply(&mut dispatcher, origin, value_at(1));
     assert_eq!(dispatcher.admission().requests(), 0);
 }
 
@@ -252,7 +251,7 @@ fn full_dispatcher() -> (Dispatcher, Arc<SharedState>, Vec<Origin>) {
 
 /// Answers a write, and returns the requests that take its capacity.
 fn free_capacity(dispatcher: &mut Dispatcher, origin: Origin, connections: &mut Connections) -> Vec<(Origin, Request)> {
-    answer(dispatcher, origin, Outcome::Put { revision: Revision(1) });
+    reply(dispatcher, origin, Outcome::Put { revision: Revision(1) });
     dispatcher.admit_waiting(|| Moment(200), connections);
     requests(dispatcher)
 }
@@ -266,7 +265,7 @@ fn a_keep_alive_passes_the_waiting_writes_except_those_of_its_ordered_connection
     ask(&mut dispatcher, 9, 4, put());
     ask(&mut dispatcher, 9, 5, keep.clone());
     assert!(matches!(&requests(&mut dispatcher)[..], [(_, only)] if *only == keep));
-    let mut connections = Connections { ordered: Some(client), answers: Vec::new() };
+    let mut connections = Connections { ordered: Some(client), replies: Vec::new() };
     let admitted = free_capacity(&mut dispatcher, origins[0], &mut connections);
     let admitted = [admitted, free_capacity(&mut dispatcher, origins[1], &mut connections)].concat();
     let own = Vec::from_iter(admitted.into_iter().filter(|(origin, _)| origin.address.connection().is_some()));
@@ -278,7 +277,7 @@ fn a_keep_alive_passes_the_waiting_writes_except_those_of_its_ordered_connection
 fn keep_alives_and_other_writes_of_a_connection_are_never_in_flight_together() {
     let (mut dispatcher, _) = dispatcher(PEER_PROTOCOL_LEVEL, 100);
     let client = ordered(&mut dispatcher, b"LEASE GRANT 1h\nLEASE KEEP 7\nLEASE KEEP 8\nLEASE END 7\nLEASE KEEP 7\n");
-    let mut connections = Connections { ordered: Some(client), answers: Vec::new() };
+    let mut connections = Connections { ordered: Some(client), replies: Vec::new() };
     for count in [1, 2, 1, 1] {
         let in_flight = requests(&mut dispatcher);
         assert_eq!(in_flight.len(), count, "{in_flight:?}");
@@ -314,7 +313,7 @@ fn a_waiting_request_is_dropped_with_its_connection_its_call_or_its_deadline() {
     dispatcher.close_ordered(&mut client, &mut Vec::new());
     let mut connections = Connections::default();
     assert_eq!(free_capacity(&mut dispatcher, origins[0], &mut connections), []);
-    assert!(matches!(&connections.answers[..], [(1, Err(error))] if error.code == ErrorCode::Timeout));
+    assert!(matches!(&connections.replies[..], [(1, Err(error))] if error.code == ErrorCode::Timeout));
     assert_eq!((dispatcher.waiting().bytes(), dispatcher.admission().requests()), (0, 2));
 }
 
@@ -325,8 +324,8 @@ fn queue_until_busy(dispatcher: &mut Dispatcher, host: u8, request: &Request) ->
     for slot in before as u32..20_000 {
         let mut context =
             RequestContext::new(dispatcher, connection(slot), PortState::default(), &|| Moment(100), remote);
-        if let Some(answer) = context.ask(CallTag { call: 9, part: 0 }, Default::default(), request.clone()) {
-            assert_eq!(answer.unwrap_err().code, ErrorCode::Busy);
+        if let Some(reply) = context.ask(CallTag { call: 9, part: 0 }, Default::default(), request.clone()) {
+            assert_eq!(reply.unwrap_err().code, ErrorCode::Busy);
             return dispatcher.waiting().count() - before;
         }
     }
@@ -354,11 +353,11 @@ fn beyond_the_limit_of_waiting_calls_small_ones_have_a_reserve_and_a_clean_up_is
 #[test]
 fn a_stopping_node_refuses_the_waiting_writes_as_not_applied() {
     let (mut dispatcher, shared, origins) = full_dispatcher();
-    let mut connections = Connections { ordered: Some(ordered(&mut dispatcher, b"PUT k 1\n")), answers: Vec::new() };
+    let mut connections = Connections { ordered: Some(ordered(&mut dispatcher, b"PUT k 1\n")), replies: Vec::new() };
     ask(&mut dispatcher, 1, 1, put());
     shared.status.publish_stopping();
     assert_eq!(free_capacity(&mut dispatcher, origins[0], &mut connections), []);
-    assert!(matches!(&connections.answers[..], [(1, Err(error))] if error.code == ErrorCode::ShuttingDown));
+    assert!(matches!(&connections.replies[..], [(1, Err(error))] if error.code == ErrorCode::ShuttingDown));
     let mut client = connections.ordered.unwrap();
     decode(&mut dispatcher, &mut client, &mut Vec::new()).unwrap();
     assert!(client.pipeline.requests.output().starts_with(b"ERR shutting_down"));
@@ -377,13 +376,13 @@ fn a_single_small_write_is_light_and_a_deep_pipeline_is_not() {
 #[test]
 fn another_address_gets_the_remaining_capacity_only_after_the_next_read_of_a_resumed_connection() {
     let (mut dispatcher, _, origins) = full_dispatcher();
-    let mut connections = Connections { ordered: Some(ordered(&mut dispatcher, b"PUT k 1\n")), answers: Vec::new() };
+    let mut connections = Connections { ordered: Some(ordered(&mut dispatcher, b"PUT k 1\n")), replies: Vec::new() };
     let remote = Remote { address: [127, 0, 0, 2].into(), ..Remote::LOCAL };
     let larger = Request::Write(Operation::Put { key: "k".into(), value: vec![0; 1000].into() });
     let mut context =
         RequestContext::new(&mut dispatcher, connection(1), PortState::default(), &|| Moment(100), remote);
     context.ask(CallTag { call: 1, part: 0 }, Default::default(), larger.clone());
-    answer(&mut dispatcher, origins[0], Outcome::Put { revision: Revision(1) });
+    reply(&mut dispatcher, origins[0], Outcome::Put { revision: Revision(1) });
     assert!(matches!(free_capacity(&mut dispatcher, origins[1], &mut connections)[..], [(_, Request::WriteGroup(_))]));
     dispatcher.begin_turn();
     dispatcher.admit_waiting(|| Moment(200), &mut connections);
@@ -395,7 +394,7 @@ fn gets_at_a_revision_are_pipelined_to_a_bounded_depth() {
     let (mut dispatcher, _) = dispatcher(ETCD_LEVEL, 10_000);
     let client = ordered(&mut dispatcher, &b"AT 1 GET k\n".repeat(100));
     let mut connections = Connections { ordered: Some(client), ..Connections::default() };
-    // The first answers tell the connection that its values are small.
+    // The first replies tell the connection that its values are small.
     for (origin, _) in requests(&mut dispatcher) {
         dispatcher.on_reply(&origin, Reply { result: Ok(value_at(1)), leader: None }, &mut connections);
     }

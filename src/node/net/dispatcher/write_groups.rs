@@ -1,4 +1,4 @@
-//! Joins small writes into a *write group*, and splits the answer to a group into one answer for each write.
+//! Joins small writes into a *write group*, and splits the reply to a group into one reply for each write.
 //!
 //! A group ([`WriteGroup`]) goes through consensus as one request, which saves most of the work for each write. A group is
 //! *open* while the next write may still join it. There are two owners of open groups:
@@ -12,7 +12,8 @@
 
 use raftkv_api::protobuf::BorrowedWrite;
 use raftkv_api::{
-    Answer, Error, GROUP_WRITES_MAX, Operation, Outcome, Request, SIMPLE_BYTES_MAX, SimpleWrite, Subject, WriteGroup,
+    Error, GROUP_WRITES_MAX, Operation, Outcome, ReplyResult, Request, SIMPLE_BYTES_MAX, SimpleWrite, Subject,
+    WriteGroup,
 };
 use raftkv_base::limits::{ETCD_LEVEL, WRITE_GROUPS_LEVEL};
 
@@ -94,13 +95,13 @@ pub fn join_simple(
     Joined::New(Box::new(group))
 }
 
-/// Splits the `answer` to a write group into one result for each write. `writes` is the number of writes in the group. Returns
-/// `None` if the group has failed as a whole. `answer` then contains the error for every write.
+/// Splits the `reply` to a write group into one result for each write. `writes` is the number of writes in the group. Returns
+/// `None` if the group has failed as a whole. `reply` then contains the error for every write.
 #[inline]
-pub fn split(answer: &mut Answer, writes: usize) -> Option<Vec<Answer>> {
-    match answer {
+pub fn split(reply: &mut ReplyResult, writes: usize) -> Option<Vec<ReplyResult>> {
+    match reply {
         Ok(Outcome::WriteGroup(results)) if results.len() == writes => return Some(std::mem::take(results)),
-        Ok(_) => *answer = Err(Error::unexpected_answer()),
+        Ok(_) => *reply = Err(Error::unexpected_reply()),
         Err(_) => {}
     }
     None

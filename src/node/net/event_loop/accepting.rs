@@ -5,7 +5,7 @@
 //!
 //! A node has up to two ports, which behave differently when they are full. The node's own port serves peers and
 //! clients. It accepts a few extra connections as a *reserve* for peers. A client on a reserve connection gets the
-//! answer `busy`. The HTTP port closes its longest idle connection instead. `clients/reserve.rs` handles a full memory.
+//! reply `busy`. The HTTP port closes its longest idle connection instead. `clients/reserve.rs` handles a full memory.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;

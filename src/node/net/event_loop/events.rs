@@ -2,7 +2,7 @@
 //! component that handles it.
 //!
 //! An event loop has two sources of events. The library mio reports sockets that have become readable or writable. The
-//! inbox holds the messages from other threads: answers for clients, messages for peers, and connections from other
+//! inbox holds the messages from other threads: replies for clients, messages for peers, and connections from other
 //! loops.
 
 use raftkv_api::CloseReason;

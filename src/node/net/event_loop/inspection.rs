@@ -42,7 +42,7 @@ pub enum LoopStep<'a> {
     LinkDropped(NodeId, &'a str),
     Dialed(NodeId, &'a str),
     /// The observer may change the reply to that of an older program.
-    HelloAnswered(&'a mut HelloReply),
+    HelloReplied(&'a mut HelloReply),
 }
 
 thread_local! {

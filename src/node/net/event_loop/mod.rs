@@ -21,14 +21,14 @@
 //!            wake consensus, if anything was delivered
 //!            close connections whose deadline has passed
 //!            watchers: read their pages from the history                       bounded
-//!            clients: encode answers and write; deliver unblocked requests     bounded for all clients together
+//!            clients: encode replies and write; deliver unblocked requests     bounded for all clients together
 //!            watchers: write their pages
 //!            if memory is short: close stalled clients, and resume the clients that have waited for it
 //!            wake consensus, if anything was delivered since
 //!            resume the connections that wait for credit, if there is enough now
 //! ```
 //!
-//! The order of the steps matters little for the write rate. The loop could write answers before it reads requests. It
+//! The order of the steps matters little for the write rate. The loop could write replies before it reads requests. It
 //! could handle Raft's appends between two clients, or wake consensus after each 16 KiB of requests. Each of these
 //! changes gains at most 5 %.
 //!
@@ -191,7 +191,7 @@ impl Net {
         if self.table.needs_memory_check() {
             self.clients.check_memory(&mut self.table);
         }
-        // Some requests had to wait for the answers of this turn, and `write_clients` has unblocked them. They must
+        // Some requests had to wait for the replies of this turn, and `write_clients` has unblocked them. They must
         // reach consensus before the loop sleeps.
         self.end_batch();
         self.end_turn();

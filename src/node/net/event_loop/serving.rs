@@ -113,7 +113,7 @@ impl Net {
         let Some(connection) = self.table.get(id) else { return };
         match connection.role {
             ConnectionRole::Ordered(_) | ConnectionRole::Multiplexed(_) | ConnectionRole::Lingering { .. } => {
-                return self.clients.write_answers(&mut self.table, &mut *self.consensus, id);
+                return self.clients.write_replies(&mut self.table, &mut *self.consensus, id);
             }
             ConnectionRole::Arriving { .. } | ConnectionRole::Introduced { .. } => {}
             ConnectionRole::Peer(_) => {

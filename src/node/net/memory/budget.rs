@@ -1,4 +1,4 @@
-//! The *budget* is the memory for the buffers of one port. This file divides it between requests and answers, and decides
+//! The *budget* is the memory for the buffers of one port. This file divides it between requests and replies, and decides
 //! whether further large work may begin. Pure.
 //!
 //! | these take | of the assured budget, beyond their loan | consequence |
@@ -7,17 +7,17 @@
 //! | | 6/8, 7/8 | each loop reads only one quick large request at a time, and then one of each [`UploadClass`]. During a backlog of consensus, it reads none, and large or slow ones stop 1/8 earlier |
 //! | | all | the HTTP port refuses new watches. If the share for exempt bytes is full too, each connection keeps only its oldest waiting upload |
 //! | | 5/4 | of the large requests, only the largest goes on. If none can, the largest clients are closed |
-//! | answers | 3/8 | large answers to reads wait |
+//! | answers | 3/8 | large replies to reads wait |
 //! | | 5/8 | large pages of watches wait too, so reads can't starve watchers |
-//! | | 3/4, 7/8 | moderate answers to reads wait too, and then moderate pages |
+//! | | 3/4, 7/8 | moderate replies to reads wait too, and then moderate pages |
 //!
-//! Work that has begun may exceed its limit. So a request or an answer of the largest size completes under any budget.
+//! Work that has begun may exceed its limit. So a request or a reply of the largest size completes under any budget.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
 use raftkv_base::limits::{CONNECTION_BUFFERED_BYTES_MAX, SMALL_CLIENT_BYTES};
 use raftkv_base::lowered;
-use raftkv_interthread::memory_shares::{MODERATE_BYTES, MemoryShares, SMALL_ANSWER_BYTES};
+use raftkv_interthread::memory_shares::{MODERATE_BYTES, MemoryShares, SMALL_REPLY_BYTES};
 
 use crate::MemoryPressure;
 
@@ -43,9 +43,9 @@ impl BudgetSizing {
     }
 }
 
-/// The two kinds of large answers.
+/// The two kinds of large replies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AnswerKind {
+pub enum ReplyKind {
     Read,
     WatchPage,
 }
@@ -65,15 +65,15 @@ pub struct PortMemory {
     pub budget_bytes: usize,
     /// The part of the budget that the port has even with a full store.
     pub assured_bytes: usize,
-    /// The spare memory that raises all limits of the requests, and of the answers.
+    /// The spare memory that raises all limits of the requests, and of the replies.
     pub request_loan_bytes: usize,
-    pub answer_loan_bytes: usize,
+    pub reply_loan_bytes: usize,
     /// Incomplete and unanswered requests, and the state of the protocols.
     pub request_bytes: usize,
     /// The share for exempt bytes is used up (`ledger.rs`), so further input in initial windows counts as requests.
     pub is_exempt_share_full: bool,
-    /// The answers that no socket has taken yet.
-    pub answer_bytes: usize,
+    /// The replies that no socket has taken yet.
+    pub reply_bytes: usize,
     /// The requests that wait for the scheduler of this loop. The node frees their memory without the help of a client.
     pub backlog_bytes: usize,
     /// The most that one client of this loop has held with an upload, at the last sweep.
@@ -87,13 +87,13 @@ impl PortMemory {
 
     #[inline]
     pub fn used_bytes(&self) -> usize {
-        self.request_bytes + self.answer_bytes
+        self.request_bytes + self.reply_bytes
     }
 
     /// Whether any large work may have to wait.
     #[inline]
     pub fn is_short(&self) -> bool {
-        self.must_uploads_take_turns() || !self.has_memory_for(AnswerKind::Read)
+        self.must_uploads_take_turns() || !self.has_memory_for(ReplyKind::Read)
     }
 
     // ---- requests ------------------------------------------------------------------------------------------
@@ -162,54 +162,54 @@ impl PortMemory {
         self.request_bytes.saturating_sub(ignored_bytes) >= self.request_limit(10)
     }
 
-    // ---- answers -------------------------------------------------------------------------------------------
+    // ---- replies -------------------------------------------------------------------------------------------
 
     #[inline]
-    fn answer_limit(&self, eighths: usize) -> usize {
-        self.assured_bytes / 8 * eighths + self.answer_loan_bytes
+    fn reply_limit(&self, eighths: usize) -> usize {
+        self.assured_bytes / 8 * eighths + self.reply_loan_bytes
     }
 
     #[inline]
-    pub fn answer_bytes_max(&self, kind: AnswerKind) -> usize {
-        self.answer_limit(if kind == AnswerKind::Read { 3 } else { 5 })
+    pub fn reply_bytes_max(&self, kind: ReplyKind) -> usize {
+        self.reply_limit(if kind == ReplyKind::Read { 3 } else { 5 })
     }
 
-    /// The limit for answers of up to [`MODERATE_BYTES`].
-    pub fn moderate_answer_bytes_max(&self, kind: AnswerKind) -> usize {
-        self.answer_limit(if kind == AnswerKind::Read { 6 } else { 7 })
+    /// The limit for replies of up to [`MODERATE_BYTES`].
+    pub fn moderate_reply_bytes_max(&self, kind: ReplyKind) -> usize {
+        self.reply_limit(if kind == ReplyKind::Read { 6 } else { 7 })
     }
 
-    /// Whether a further large answer may begin.
+    /// Whether a further large reply may begin.
     #[inline]
-    pub fn has_memory_for(&self, kind: AnswerKind) -> bool {
-        self.answer_bytes < self.answer_bytes_max(kind)
+    pub fn has_memory_for(&self, kind: ReplyKind) -> bool {
+        self.reply_bytes < self.reply_bytes_max(kind)
     }
 
-    /// The size of the largest answer of this kind that may begin now.
+    /// The size of the largest reply of this kind that may begin now.
     #[inline]
-    pub fn admitted_bytes(&self, kind: AnswerKind) -> usize {
+    pub fn admitted_bytes(&self, kind: ReplyKind) -> usize {
         if self.has_memory_for(kind) {
             usize::MAX
-        } else if self.answer_bytes < self.moderate_answer_bytes_max(kind) {
+        } else if self.reply_bytes < self.moderate_reply_bytes_max(kind) {
             lowered!(MODERATE_BYTES)
         } else {
-            lowered!(SMALL_ANSWER_BYTES)
+            lowered!(SMALL_REPLY_BYTES)
         }
     }
 
     /// Whether large output should be shared at once, and not only when its socket is full.
     #[inline]
     pub fn should_share_output(&self) -> bool {
-        self.answer_bytes >= self.budget_bytes / 8
+        self.reply_bytes >= self.budget_bytes / 8
     }
 
     #[inline]
     pub fn pressure(&self) -> MemoryPressure {
         // The margin keeps the pipeline of a single client from causing refusals.
         let margin_bytes = || self.budget_bytes.min(CONNECTION_BUFFERED_BYTES_MAX).max(self.budget_bytes / 8 * 3);
-        if self.has_memory_for(AnswerKind::Read) {
+        if self.has_memory_for(ReplyKind::Read) {
             MemoryPressure::Low
-        } else if self.answer_bytes < self.answer_limit(4) + margin_bytes() {
+        } else if self.reply_bytes < self.reply_limit(4) + margin_bytes() {
             MemoryPressure::High
         } else {
             MemoryPressure::Critical
@@ -219,7 +219,7 @@ impl PortMemory {
     /// Whether backpressure has failed. In HTTP/2, one client can open thousands of small calls, of which none waits.
     #[inline]
     pub fn is_overdrawn(&self) -> bool {
-        let extra_bytes = self.answer_loan_bytes + CONNECTION_BUFFERED_BYTES_MAX;
+        let extra_bytes = self.reply_loan_bytes + CONNECTION_BUFFERED_BYTES_MAX;
         self.used_bytes() > self.request_limit(10).saturating_add(extra_bytes)
     }
 }
@@ -229,14 +229,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn large_answers_leave_memory_for_moderate_ones_and_reads_leave_it_for_watchers() {
+    fn large_replies_leave_memory_for_moderate_ones_and_reads_leave_it_for_watchers() {
         let admitted = |kind| {
             [2, 3, 6, 7].map(|eighths| {
-                PortMemory { answer_bytes: eighths << 20, ..PortMemory::unused(8 << 20) }.admitted_bytes(kind)
+                PortMemory { reply_bytes: eighths << 20, ..PortMemory::unused(8 << 20) }.admitted_bytes(kind)
             })
         };
-        let [any, moderate, small] = [usize::MAX, MODERATE_BYTES, SMALL_ANSWER_BYTES];
-        assert_eq!(admitted(AnswerKind::Read), [any, moderate, small, small]);
-        assert_eq!(admitted(AnswerKind::WatchPage), [any, any, moderate, small]);
+        let [any, moderate, small] = [usize::MAX, MODERATE_BYTES, SMALL_REPLY_BYTES];
+        assert_eq!(admitted(ReplyKind::Read), [any, moderate, small, small]);
+        assert_eq!(admitted(ReplyKind::WatchPage), [any, any, moderate, small]);
     }
 }

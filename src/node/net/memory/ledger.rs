@@ -6,7 +6,7 @@ use raftkv_interthread::memory_shares::{MemoryShares, SharedSum};
 
 use crate::{BudgetSizing, OutputPool, PortMemory};
 
-/// The budget does not count this much of each connection's requests, and of its answers. The limit on connections bounds that
+/// The budget does not count this much of each connection's requests, and of its replies. The limit on connections bounds that
 /// memory. Otherwise thousands of idle clients would leave no budget for any large request.
 pub const UNCOUNTED_BYTES: usize = 16 * 1024;
 /// In HTTP/2, this much of a connection's uploads takes the place of a socket's buffer: it arrives without a turn, and shows the
@@ -22,7 +22,7 @@ pub struct CountedMemory<Bytes = usize> {
     /// The part of `request_bytes` that has a share outside of the budget: the first MiB of a slow upload that has had its turn, and in HTTP/2 the
     /// initial windows and [`UPLOAD_START_BYTES`].
     pub exempt_bytes: Bytes,
-    pub answer_bytes: Bytes,
+    pub reply_bytes: Bytes,
     pub socket_bytes: Bytes,
 }
 
@@ -34,7 +34,7 @@ pub struct MemoryLedger {
     pub shares: MemoryShares,
     /// The loans that `shares` allow. The port may still hold more.
     granted_request_bytes: usize,
-    granted_answer_bytes: usize,
+    granted_reply_bytes: usize,
     /// The least use of the port since `shares` were measured.
     least_used_bytes: usize,
     /// The number of the port's loops.
@@ -59,7 +59,7 @@ impl MemoryLedger {
         let shares = shares.with_loops(self.loops);
         self.port.assured_bytes = self.sizing.budget_bytes(self.budget_bytes_max, shares.assured());
         self.port.budget_bytes = self.sizing.budget_bytes(self.budget_bytes_max, shares);
-        let PortMemory { assured_bytes, request_bytes, answer_bytes, backlog_bytes, .. } = self.port;
+        let PortMemory { assured_bytes, request_bytes, reply_bytes, backlog_bytes, .. } = self.port;
         let loan_bytes = |used_bytes: usize, others_bytes| match self.sizing {
             BudgetSizing::WithinShare => shares.loan_bytes(used_bytes.saturating_sub(assured_bytes / 4), others_bytes),
             BudgetSizing::Fixed => 0,
@@ -67,7 +67,7 @@ impl MemoryLedger {
         // A backlog waits for consensus, and would only grow with a larger loan.
         self.granted_request_bytes =
             loan_bytes(request_bytes.saturating_sub(backlog_bytes), node_request_bytes.saturating_sub(request_bytes));
-        self.granted_answer_bytes = loan_bytes(answer_bytes, 0);
+        self.granted_reply_bytes = loan_bytes(reply_bytes, 0);
         self.least_used_bytes = self.port.used_bytes();
         self.refresh();
     }
@@ -79,9 +79,9 @@ impl MemoryLedger {
         self.port.is_short() && used_bytes >= self.least_used_bytes + UNMEASURED_GROWTH_BYTES
     }
 
-    /// Whether the answers still hold a loan that the node needs back.
+    /// Whether the replies still hold a loan that the node needs back.
     pub fn owes_memory(&self) -> bool {
-        self.port.answer_loan_bytes > self.granted_answer_bytes
+        self.port.reply_loan_bytes > self.granted_reply_bytes
     }
 
     /// A quick form of [`MemoryLedger::holds_much`], which is also true for few buffers.
@@ -94,7 +94,7 @@ impl MemoryLedger {
     /// the spare memory is gone while the clients are silent. The sweeps must also find the slow uploads before a shortage begins.
     #[inline]
     pub fn holds_much(&self) -> bool {
-        self.port.request_bytes + self.port_exempt_bytes + self.port.answer_bytes / 4 >= self.port.assured_bytes / 16
+        self.port.request_bytes + self.port_exempt_bytes + self.port.reply_bytes / 4 >= self.port.assured_bytes / 16
             || self.port_socket_bytes >= self.shares.assured().port_sockets_bytes() / 4
     }
 
@@ -135,7 +135,7 @@ impl MemoryLedger {
     pub fn replace(&mut self, counted: &mut CountedMemory, new: CountedMemory) {
         self.sums.request_bytes.replace(&mut counted.request_bytes, new.request_bytes);
         self.sums.exempt_bytes.replace(&mut counted.exempt_bytes, new.exempt_bytes);
-        self.sums.answer_bytes.replace(&mut counted.answer_bytes, new.answer_bytes);
+        self.sums.reply_bytes.replace(&mut counted.reply_bytes, new.reply_bytes);
         self.sums.socket_bytes.replace(&mut counted.socket_bytes, new.socket_bytes);
         self.refresh();
     }
@@ -145,14 +145,14 @@ impl MemoryLedger {
         self.port_exempt_bytes = self.sums.exempt_bytes.get().min(self.exempt_bytes_max());
         self.port.is_exempt_share_full = self.port_exempt_bytes == self.exempt_bytes_max();
         self.port.request_bytes = self.sums.request_bytes.get().saturating_sub(self.port_exempt_bytes);
-        self.port.answer_bytes = self.sums.answer_bytes.get() + self.pool.bytes();
+        self.port.reply_bytes = self.sums.reply_bytes.get() + self.pool.bytes();
         self.port_socket_bytes = self.sums.socket_bytes.get();
         // A loan falls only as fast as its use. Otherwise the port would close clients for work that it has admitted.
         let port = &mut self.port;
         let needed_bytes = |used_bytes: usize, eighths| used_bytes.saturating_sub(port.assured_bytes / 8 * eighths);
-        let (of_requests, of_answers) = (needed_bytes(port.request_bytes, 6), needed_bytes(port.answer_bytes, 4));
+        let (of_requests, of_replies) = (needed_bytes(port.request_bytes, 6), needed_bytes(port.reply_bytes, 4));
         port.request_loan_bytes = port.request_loan_bytes.min(of_requests).max(self.granted_request_bytes);
-        port.answer_loan_bytes = port.answer_loan_bytes.min(of_answers).max(self.granted_answer_bytes);
+        port.reply_loan_bytes = port.reply_loan_bytes.min(of_replies).max(self.granted_reply_bytes);
     }
 }
 

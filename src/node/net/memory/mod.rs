@@ -1,15 +1,15 @@
 //! Keeps the connections of a port within their share of the node's memory ([`raftkv_interthread::memory_shares`]).
 //!
-//! Requests, answers and the kernel's sockets each have a limit of their own. So large writers hold up no watcher, and unread
-//! answers hold up no writer. At a limit, large work waits where it costs the node nothing:
+//! Requests, replies and the kernel's sockets each have a limit of their own. So large writers hold up no watcher, and unread
+//! replies hold up no writer. At a limit, large work waits where it costs the node nothing:
 //!
 //! | work | waits | code |
 //! |---|---|---|
 //! | a large request | in its socket; in HTTP/2, behind its stream's window | `upload_queue`; `http/http2/uploads.rs` |
-//! | the large answer to a read | in the store: the node drops the answer, and reads again later | `pipeline/request_queue/deferred_read.rs`; `http/exchange.rs` |
+//! | the large reply to a read | in the store: the node drops the reply, and reads again later | `pipeline/request_queue/deferred_read.rs`; `http/exchange.rs` |
 //! | a large page of a watch | in the history | `watch/engine.rs`; `etcd/watch/mod.rs` |
 //!
-//! Peers never wait. Small requests and answers wait only behind a large one of their connection. The node closes a client that has stopped
+//! Peers never wait. Small requests and replies wait only behind a large one of their connection. The node closes a client that has stopped
 //! sending or reading, and holds memory that others need. It closes other clients only if waiting can't free the memory (`clients/eviction.rs`).
 //!
 //! | file | content |

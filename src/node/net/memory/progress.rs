@@ -1,4 +1,4 @@
-//! Finds the clients that send slowly, and those that have stopped sending their request or reading their answers. Pure.
+//! Finds the clients that send slowly, and those that have stopped sending their request or reading their replies. Pure.
 //!
 //! The event loop observes each client once in each *sweep*. Time is counted in sweeps, so a pause of the process counts against
 //! no client.
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::memory::ledger::UPLOAD_START_BYTES;
 use crate::memory::socket_buffers::KernelMemory;
-use crate::{AnswerKind, PortMemory};
+use crate::{PortMemory, ReplyKind};
 
 /// Less input is no progress. Otherwise a client could keep the memory of its incomplete request with single bytes.
 const PROGRESS_BYTES_MIN: u64 = 1024;
@@ -36,9 +36,9 @@ pub enum StalledClient {
 }
 
 impl StalledClient {
-    /// The kind of a watcher that holds memory for which answers wait.
+    /// The kind of a watcher that holds memory for which replies wait.
     pub fn for_watcher(memory: &PortMemory, has_short_history: bool) -> StalledClient {
-        if has_short_history && !memory.has_memory_for(AnswerKind::WatchPage) {
+        if has_short_history && !memory.has_memory_for(ReplyKind::WatchPage) {
             StalledClient::BlockingWatcher
         } else {
             StalledClient::Watcher
@@ -207,7 +207,7 @@ mod tests {
     #[test]
     fn a_watcher_gets_less_time_only_while_waiting_pages_are_about_to_leave_the_history() {
         let kind = |(eighths, has_short_history): (usize, bool)| {
-            let memory = PortMemory { answer_bytes: eighths << 20, ..PortMemory::unused(8 << 20) };
+            let memory = PortMemory { reply_bytes: eighths << 20, ..PortMemory::unused(8 << 20) };
             StalledClient::for_watcher(&memory, has_short_history)
         };
         let expected = [StalledClient::Watcher, StalledClient::Watcher, StalledClient::BlockingWatcher];

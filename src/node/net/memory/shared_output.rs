@@ -1,7 +1,7 @@
 //! Stores equal unsent output of many clients once. The event loops of a port share one pool.
 //!
 //! One put of a large value gives each of its watchers nearly the same bytes, in any protocol. With a copy for each, a few slow
-//! watchers would fill the memory for answers, and hold up all others. So output that must wait moves into *blocks*, which the
+//! watchers would fill the memory for replies, and hold up all others. So output that must wait moves into *blocks*, which the
 //! pool finds by their content.
 //!
 //! The blocks are cut from the end of the output. Two messages with the same value differ in their heads, which hold ids and
@@ -24,7 +24,7 @@ const SHARED_BYTES_MIN: usize = 2 * BLOCK_BYTES;
 /// The end of the output stays in its buffer. So that buffer is empty only when all output is sent.
 const TAIL_BYTES: usize = 64;
 
-/// The shared state of all answers of one port.
+/// The shared state of all replies of one port.
 #[derive(Clone, Debug, Default)]
 pub struct OutputPool(Arc<PoolState>);
 
@@ -49,7 +49,7 @@ impl OutputPool {
         self.0.bytes.load(Relaxed)
     }
 
-    /// Notes that an answer waits for memory, or that the node waits for borrowed memory. While this count rises, the loops
+    /// Notes that a reply waits for memory, or that the node waits for borrowed memory. While this count rises, the loops
     /// close stalled readers.
     pub fn count_wait(&self) {
         self.0.waits.fetch_add(1, Relaxed);

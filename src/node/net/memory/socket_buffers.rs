@@ -34,7 +34,7 @@ const OFFERED_WINDOW_WORD: usize = 58;
 
 /// The least limit for each direction.
 const LIMIT_BYTES_MIN: usize = 16 * 1024;
-/// No limit shortens a write of this size. So a short answer saves the call that asks its socket for the limit.
+/// No limit shortens a write of this size. So a short reply saves the call that asks its socket for the limit.
 pub const UNLIMITED_WRITE_BYTES: usize = LIMIT_BYTES_MIN / 2;
 /// The kernel's own limits are about this large.
 const LIMIT_BYTES_MAX: usize = 4 * 1024 * 1024;

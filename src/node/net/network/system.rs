@@ -38,9 +38,8 @@ impl Network for SystemNetwork {
         if let Ok(literal) = address.parse::<SocketAddr>() {
             return on_resolved(Ok(vec![literal]));
         }
-        let (name, on_answer) = (Arc::clone(address), Arc::clone(&on_resolved));
-        if let Err(error) = thread::Builder::new().name("resolve".into()).spawn(move || on_answer(addresses_of(&name)))
-        {
+        let (name, on_reply) = (Arc::clone(address), Arc::clone(&on_resolved));
+        if let Err(error) = thread::Builder::new().name("resolve".into()).spawn(move || on_reply(addresses_of(&name))) {
             on_resolved(Err(format!("no thread to look up {address}: {error}")));
         }
     }

@@ -17,7 +17,7 @@ use crate::memory::socket_buffers::{KernelMemory, SocketBuffers, SocketLimit};
 use crate::traffic;
 
 /// Makes the kernel end a connection two minutes after the other side has vanished. After one minute of silence, the
-/// kernel sends a keep-alive packet every 15 seconds, and gives up after four packets without an answer. With the
+/// kernel sends a keep-alive packet every 15 seconds, and gives up after four packets without a reply. With the
 /// system's defaults, a vanished client would keep its connection for more than two hours.
 const KEEPALIVE: TcpKeepalive =
     TcpKeepalive::new().with_time(Duration::from_secs(60)).with_interval(Duration::from_secs(15)).with_retries(4);
@@ -29,8 +29,8 @@ const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(120);
 /// The limit on unsent bytes in the kernel's buffer for one peer (`TCP_NOTSENT_LOWAT`). The limit is small, because a
 /// heartbeat can't overtake data in that buffer.
 const PEER_UNSENT_BYTES: u32 = 128 * 1024;
-/// The limit on unsent bytes in the kernel's buffer for an HTTP/2 connection. Without this limit, a small answer would
-/// wait behind up to 4 MiB of a large answer.
+/// The limit on unsent bytes in the kernel's buffer for an HTTP/2 connection. Without this limit, a small reply would
+/// wait behind up to 4 MiB of a large reply.
 const MULTIPLEXED_UNSENT_BYTES: u32 = 256 * 1024;
 
 #[derive(Debug)]

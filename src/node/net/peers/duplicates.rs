@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn the_known_directory_keeps_the_link_even_if_another_one_answers_at_its_address() {
+    fn the_known_directory_keeps_the_link_even_if_another_one_replies_at_its_address() {
         let (known, empty) = (process(2, "h:9", 9), process(7, "h:2", 2));
         let mut peer = Peer { known: Some(known.instance), ..Peer::new(&empty, Some(&empty)) };
         assert_eq!(peer.ask(10, &known, Duration::ZERO), LinkOwner::Newcomer);

@@ -479,16 +479,16 @@ mod tests {
         };
         let one = Me { known: known("new:2", 8), ..me(1) };
         let two = |address: &str, index| Me { advertise: address.into(), known: known(address, index), ..me(2) };
-        let answers = |two: &Me| {
+        let replies = |two: &Me| {
             let dialed = one.check_reply(&two.welcome(), node(2));
             assert_eq!(one.check_hello(&two.hello(node(1)), &[node(2)], OptionNames::OF_NODE), dialed);
             dialed
         };
-        let why = answers(&two("old:2", 3)).expect_err("it may lack what node 2 has acknowledged since");
+        let why = replies(&two("old:2", 3)).expect_err("it may lack what node 2 has acknowledged since");
         assert!(why.contains("has moved to new:2") && why.contains("raftkv member move 2 old:2"), "{why}");
-        assert_eq!(answers(&two("new:2", 3)), Ok(()), "the log with its new address follows");
-        assert_eq!(answers(&two("newer:2", 3)), Ok(()), "it has moved again");
-        assert_eq!(answers(&two("old:2", 8)), Ok(()), "it has moved back");
+        assert_eq!(replies(&two("new:2", 3)), Ok(()), "the log with its new address follows");
+        assert_eq!(replies(&two("newer:2", 3)), Ok(()), "it has moved again");
+        assert_eq!(replies(&two("old:2", 8)), Ok(()), "it has moved back");
     }
 
     #[test]
@@ -519,7 +519,7 @@ mod tests {
     }
 
     #[test]
-    fn the_dialer_holds_the_answer_to_the_same_rules() {
+    fn the_dialer_holds_the_reply_to_the_same_rules() {
         let refused = |change: &dyn Fn(&mut HelloReply)| {
             let mut reply = me(1).welcome();
             change(&mut reply);

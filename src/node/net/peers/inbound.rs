@@ -121,7 +121,7 @@ impl Peers {
         Some(end)
     }
 
-    /// Writes the answer to a peer's hello.
+    /// Writes the reply to a peer's hello.
     pub fn write_inbound(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
         let Some(connection) = table.get_mut(id) else { return };
         if let Err(error) = connection.flush(self.limits.turn_peer_bytes_max) {

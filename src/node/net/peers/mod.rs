@@ -9,7 +9,7 @@
 //! | file | content | pure |
 //! |---|---|---|
 //! | `links`, `link_queue` | the decisions about links; the queue of a link | yes |
-//! | `handshake` | the checks of a hello, and of its answer | yes |
+//! | `handshake` | the checks of a hello, and of its reply | yes |
 //! | `own_view` | the peer URLs to use while this node joins; this node's address after a change of its URL | yes |
 //! | `addresses` | the addresses of a peer | yes |
 //! | `duplicates` | the choice between two processes with one node id | yes |

@@ -20,7 +20,7 @@ use raftkv_wire::{ClusterReport, Hello};
 use super::handshake::{Me, reason};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The asking node.
 #[derive(Clone, Debug)]
@@ -33,7 +33,7 @@ pub struct MemberQuery {
 }
 
 #[derive(Clone, Debug)]
-pub struct QueryAnswer {
+pub struct QueryReply {
     pub node: NodeId,
     pub cluster_name: String,
     pub report: ClusterReport,
@@ -42,27 +42,27 @@ pub struct QueryAnswer {
 #[derive(Debug)]
 pub enum QueryError {
     Unreachable(io::Error),
-    /// A process has accepted the connection, but has given no valid answer.
-    Unanswered(io::Error),
+    /// A process has accepted the connection, but has given no valid reply.
+    NoReply(io::Error),
 }
 
 impl MemberQuery {
-    pub fn ask(&self, url: &Url) -> Result<QueryAnswer, QueryError> {
+    pub fn ask(&self, url: &Url) -> Result<QueryReply, QueryError> {
         let socket = connect(&url.address).map_err(QueryError::Unreachable)?;
-        let socket = TimedSocket { socket, deadline: Instant::now() + ANSWER_TIMEOUT };
-        let answer = match &self.certificates {
+        let socket = TimedSocket { socket, deadline: Instant::now() + REPLY_TIMEOUT };
+        let reply = match &self.certificates {
             _ if !url.scheme.has_tls() => self.exchange(socket),
             Some(certificates) => {
                 PeerStream::connect(certificates, socket, &url.address).and_then(|stream| self.exchange(stream))
             }
             None => Err(io::Error::other("its URL needs TLS, and this node has no certificate for peers")),
         };
-        answer.map_err(QueryError::Unanswered)
+        reply.map_err(QueryError::NoReply)
     }
 
-    /// Asks at all `urls` in parallel, so that the timeouts of silent addresses don't add up. The answers have the
+    /// Asks at all `urls` in parallel, so that the timeouts of silent addresses don't add up. The replies have the
     /// order of the URLs.
-    pub fn ask_all(&self, urls: &[Url]) -> Vec<Result<QueryAnswer, QueryError>> {
+    pub fn ask_all(&self, urls: &[Url]) -> Vec<Result<QueryReply, QueryError>> {
         std::thread::scope(|scope| {
             let threads: Vec<_> = urls.iter().map(|url| scope.spawn(move || self.ask(url))).collect();
             threads.into_iter().map(|thread| thread.join().expect("a query does not panic")).collect()
@@ -86,7 +86,7 @@ impl MemberQuery {
         Hello { asks_members: true, ..me.hello(self.id) }
     }
 
-    fn exchange(&self, mut stream: impl Read + Write) -> io::Result<QueryAnswer> {
+    fn exchange(&self, mut stream: impl Read + Write) -> io::Result<QueryReply> {
         let mut output = BytesMut::new();
         raftkv_wire::encode_hello(&self.hello(), &mut output);
         stream.write_all(&output)?;
@@ -97,7 +97,7 @@ impl MemberQuery {
             return Err(io::Error::other(format!("it refuses: {why}")));
         }
         let report = raftkv_wire::decode_cluster_report(read_frame(&mut stream, &mut input)?).map_err(not_raftkv)?;
-        Ok(QueryAnswer { node: reply.from.id, cluster_name: reply.from.cluster_name, report })
+        Ok(QueryReply { node: reply.from.id, cluster_name: reply.from.cluster_name, report })
     }
 }
 

@@ -22,7 +22,7 @@ use crate::{LoopMessage, Mailbox};
 /// The part of [`Sockets`] that outlives an event.
 pub struct SocketHost {
     network: Arc<dyn Network>,
-    /// The threads that look up names send their answers here.
+    /// The threads that look up names send their replies here.
     mailbox: Mailbox,
     clock: fn() -> Moment,
     /// The links count their time from here. So they follow the loop's clock, which each turn has read already.

@@ -1,5 +1,5 @@
 //! Decodes the requests in a connection's input, and gives each request a *slot*: an entry in the connection's request
-//! queue, which keeps the requests and answers in order.
+//! queue, which keeps the requests and replies in order.
 //!
 //! A protocol has three parsers, which this file tries in order:
 //!
@@ -15,7 +15,7 @@
 
 use bytes::Bytes;
 use raftkv_api::{CloseReason, Error, ErrorCode, IfNotLeading, Request, SimpleAction, SimpleRequest};
-use raftkv_wire::protocol::{AnswerLength, Next};
+use raftkv_wire::protocol::{Next, ReplyLength};
 use raftkv_wire::{CompoundRequest, input};
 
 use crate::pipeline::detection::Detected;
@@ -45,8 +45,8 @@ impl RequestPipeline {
                 }
             }
             Detected::Peer(hello) => return Ok(OtherSide::Peer(hello)),
-            Detected::Malformed(answer, reason) => {
-                self.requests.output().extend_from_slice(&answer);
+            Detected::Malformed(reply, reason) => {
+                self.requests.output().extend_from_slice(&reply);
                 self.begin_close(reason);
             }
             Detected::Unsupported(reason) => return Err(reason),
@@ -82,15 +82,15 @@ impl RequestPipeline {
             Next::Request { request, if_not_leading, length } => {
                 self.take_request(request, if_not_leading, length, admission)
             }
-            Next::Answer(answer) => self.push_encoded(answer),
+            Next::Reply(reply) => self.push_encoded(reply),
             Next::Incomplete => {
                 if self.input.has_ended() {
                     self.begin_close(CloseReason::Finished);
                 }
                 return false;
             }
-            Next::Last { answer, reason } => {
-                self.push_encoded(answer);
+            Next::Last { reply, reason } => {
+                self.push_encoded(reply);
                 self.begin_close(reason);
                 return false;
             }
@@ -105,7 +105,7 @@ impl RequestPipeline {
         &mut self,
         request: Request,
         if_not_leading: IfNotLeading,
-        length: AnswerLength,
+        length: ReplyLength,
         admission: &mut Admission,
     ) {
         let request = match self.requests.user.enter_home(request) {
@@ -148,10 +148,10 @@ impl RequestPipeline {
                 Ok(SimpleAction::Write(write)) if self.joins_writes && admission.has_capacity() => {
                     self.requests.join_simple(&write, if_not_leading, admission, || rest.len() / input_bytes);
                 }
-                Err(refusal) => self.requests.push_refusal(refusal, AnswerLength::Whole),
+                Err(refusal) => self.requests.push_refusal(refusal, ReplyLength::Whole),
                 Ok(action) => {
                     self.requests.fit_last_group();
-                    self.requests.push_request(action.to_request(), if_not_leading, AnswerLength::Whole, admission);
+                    self.requests.push_request(action.to_request(), if_not_leading, ReplyLength::Whole, admission);
                 }
             }
         }
@@ -208,15 +208,15 @@ impl RequestPipeline {
 
     #[cold]
     fn refuse_as_removed(&mut self) {
-        let answer = self.refuse(ErrorCode::NoLeader, "this node is no member of the cluster; ask another node");
-        self.push_encoded(answer.freeze());
+        let reply = self.refuse(ErrorCode::NoLeader, "this node is no member of the cluster; ask another node");
+        self.push_encoded(reply.freeze());
         self.begin_close(CloseReason::Dismissed);
     }
 
-    /// Queues an answer that the protocol has made itself. An empty answer needs no slot.
-    fn push_encoded(&mut self, answer: Bytes) {
-        if !answer.is_empty() {
-            self.requests.push_encoded(answer);
+    /// Queues a reply that the protocol has made itself. An empty reply needs no slot.
+    fn push_encoded(&mut self, reply: Bytes) {
+        if !reply.is_empty() {
+            self.requests.push_encoded(reply);
         }
     }
 }

@@ -26,7 +26,7 @@ use raftkv_wire::{BYTE_ORDER_MARK, ClientRequest, FRAME_HEADER_BYTES, FirstFrame
 
 #[derive(Debug)]
 pub struct Detection {
-    answering: NodeId,
+    replying_node: NodeId,
     page_keys: usize,
     resp_host: Arc<dyn RespHost>,
     connection: u64,
@@ -57,15 +57,15 @@ pub(super) enum Detected {
     Peer(Box<Hello>),
     /// The connection sends this error, and closes.
     Malformed(Bytes, CloseReason),
-    /// The connection closes without an answer, because the other side would not understand it.
+    /// The connection closes without a reply, because the other side would not understand it.
     Unsupported(CloseReason),
 }
 
 impl Detection {
-    /// `answering` is the id of this node, and `page_keys` is the largest number of keys in one page of a listing. For
+    /// `replying_node` is the id of this node, and `page_keys` is the largest number of keys in one page of a listing. For
     /// `connection`, see [`Resp::new`].
-    pub fn new(answering: NodeId, page_keys: usize, resp_host: Arc<dyn RespHost>, connection: u64) -> Detection {
-        Detection { answering, page_keys, resp_host, connection, state: DetectionState::Started }
+    pub fn new(replying_node: NodeId, page_keys: usize, resp_host: Arc<dyn RespHost>, connection: u64) -> Detection {
+        Detection { replying_node, page_keys, resp_host, connection, state: DetectionState::Started }
     }
 
     /// Applies the table at the top of this file. Removes a complete first frame from `input`, and leaves all other bytes.
@@ -109,7 +109,9 @@ impl Detection {
         }
         match input::take_with(input, raftkv_wire::take_first) {
             Ok(None) => Detected::Incomplete,
-            Ok(Some(FirstFrame::Client(request))) => Detected::Frames(Box::new(Frames::new(self.answering)), request),
+            Ok(Some(FirstFrame::Client(request))) => {
+                Detected::Frames(Box::new(Frames::new(self.replying_node)), request)
+            }
             Ok(Some(FirstFrame::Hello(hello))) => Detected::Peer(Box::new(hello)),
             Err(error) => self.bad_frame(error.0),
         }
@@ -150,7 +152,7 @@ impl Detection {
     }
 
     fn bad_frame(&self, why: String) -> Detected {
-        Detected::Malformed(frames::bad_frame(self.answering, why), CloseReason::BadFrame)
+        Detected::Malformed(frames::bad_frame(self.replying_node, why), CloseReason::BadFrame)
     }
 }
 

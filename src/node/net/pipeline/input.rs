@@ -50,7 +50,7 @@ impl InputBuffer {
         }
     }
 
-    /// Notes that the client has shut down its sending side. The client still gets its answers. A last line without an
+    /// Notes that the client has shut down its sending side. The client still gets its replies. A last line without an
     /// LF is executed too, unless it is a write.
     pub fn end(&mut self) {
         self.state = InputState::Ended;

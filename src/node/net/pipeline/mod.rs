@@ -1,8 +1,8 @@
-//! The request pipeline of one ordered connection: it turns the input bytes into requests, and the answers into output
+//! The request pipeline of one ordered connection: it turns the input bytes into requests, and the replies into output
 //! bytes.
 //!
 //! An *ordered* connection speaks the line protocol, frames or Redis's RESP. Its client may send many requests without
-//! waiting. The requests must take effect in the order of their arrival, and the answers must leave in that order too.
+//! waiting. The requests must take effect in the order of their arrival, and the replies must leave in that order too.
 //!
 //! The connection's protocol finds the requests in the input. Each request gets a slot in the [`RequestQueue`],
 //! which keeps the order. While all slots are taken, the input stays undecoded, and the loop stops reading
@@ -18,7 +18,7 @@
 //! | `detection` | chooses the protocol by the first bytes, and recognizes a peer's hello |
 //! | `protocol` | the chosen protocol, and the differences between the protocols |
 //! | `decoding` | gives each request in the input a slot |
-//! | `request_queue` | the order of requests and answers |
+//! | `request_queue` | the order of requests and replies |
 //! | `simple_gets` | decodes and answers simple gets in one pass, without slots |
 //! | `user` | the user of the connection |
 //! | `phase` | how near the connection is to its close |
@@ -70,7 +70,7 @@ pub enum OtherSide {
 ///
 /// 1. While [`Self::wants_input`] is true, pass the socket's bytes to [`Self::on_bytes`].
 /// 2. Call [`Self::decode_and_dispatch`], and submit the released requests.
-/// 3. Pass each answer to [`RequestQueue::on_reply`], and repeat step 2, which encodes the answer.
+/// 3. Pass each reply to [`RequestQueue::on_reply`], and repeat step 2, which encodes the reply.
 /// 4. Write [`RequestQueue::output`] to the socket, and call [`Self::shrink_buffers`].
 #[derive(Debug)]
 pub struct RequestPipeline {
@@ -87,23 +87,23 @@ pub struct RequestPipeline {
     /// Whether consecutive small writes are joined into one request, a *write group*. This requires that all members of the
     /// cluster can decode write groups.
     joins_writes: bool,
-    /// The offset of the first provisional answer in the output. The loop has read these answers from the state, but
-    /// has not checked the leader lease yet. The answers must not be sent before that check.
+    /// The offset of the first provisional reply in the output. The loop has read these replies from the state, but
+    /// has not checked the leader lease yet. The replies must not be sent before that check.
     unconfirmed_from: Option<usize>,
     /// A scratch buffer for a key together with the user's key prefix (the user's *home*).
     whole_key: Vec<u8>,
 }
 
 impl RequestPipeline {
-    /// `answering` is the id of this node. The frame protocol includes this id in its answers. `connection` identifies
+    /// `replying_node` is the id of this node. The frame protocol includes this id in its replies. `connection` identifies
     /// the connection as a subscriber of Redis's channels.
     pub fn new(
-        answering: NodeId,
+        replying_node: NodeId,
         limits: Arc<NetLimits>,
         resp_host: Arc<dyn RespHost>,
         connection: u64,
     ) -> RequestPipeline {
-        let detection = Detection::new(answering, limits.page_keys, resp_host, connection);
+        let detection = Detection::new(replying_node, limits.page_keys, resp_host, connection);
         RequestPipeline {
             input: InputBuffer::default(),
             protocol: ConnectionProtocol::Detecting(Box::new(detection)),
@@ -159,7 +159,7 @@ impl RequestPipeline {
         self.requests.user.caller()
     }
 
-    /// Decodes input, encodes answers, and appends the released requests to `pending`, as far as possible. Call this
+    /// Decodes input, encodes replies, and appends the released requests to `pending`, as far as possible. Call this
     /// method after new input, and whenever [`RequestQueue::has_work`] returns true. After an error, close the
     /// connection at once.
     pub fn decode_and_dispatch(
@@ -180,11 +180,11 @@ impl RequestPipeline {
                 self.update_protocol_user();
                 break;
             }
-            // Encoded answers free their slots. If the decoding has stopped for lack of a slot, another pass decodes
+            // Encoded replies free their slots. If the decoding has stopped for lack of a slot, another pass decodes
             // more input.
             let could_decode = self.may_decode();
             let Some(codec) = self.protocol.codec() else { break };
-            self.requests.answer_and_dispatch(codec, admission, pending);
+            self.requests.reply_and_dispatch(codec, admission, pending);
             self.update_protocol_user();
             if self.requests.is_aborted() {
                 self.begin_close(CloseReason::Stopping);
@@ -198,7 +198,7 @@ impl RequestPipeline {
         Ok(OtherSide::Client)
     }
 
-    /// Writes a Pub/Sub message to a subscriber, after the answers to all earlier requests.
+    /// Writes a Pub/Sub message to a subscriber, after the replies to all earlier requests.
     pub(crate) fn push_delivery(&mut self, delivery: &Delivery<'_>) {
         let ConnectionProtocol::Redis(resp) = &self.protocol else { return };
         if self.phase.is_closing() {
@@ -218,8 +218,8 @@ impl RequestPipeline {
         // A single frame may be larger than `bytes_max`. So a connection without open requests or unsent output may
         // always read: waiting would not free any space.
         let has_capacity = self.may_decode() && (self.requests.is_drained() || self.buffered_bytes() <= bytes_max);
-        // A client of Redis may write its whole pipeline before it reads an answer. If the node stopped reading because
-        // of unread answers, each side would wait for the other.
+        // A client of Redis may write its whole pipeline before it reads a reply. If the node stopped reading because
+        // of unread replies, each side would wait for the other.
         let reads_ahead = || {
             self.requests.has_output()
                 && self.requests.pacing == Pacing::Strict
@@ -233,7 +233,7 @@ impl RequestPipeline {
     }
 
     /// Whether the pipeline may decode the next request. A slot must be free, and the protocol must not be waiting for
-    /// the answer to an earlier request.
+    /// the reply to an earlier request.
     #[inline(always)]
     fn may_decode(&self) -> bool {
         self.requests.has_capacity_for_request() && !self.protocol.is_paused()
@@ -250,7 +250,7 @@ impl RequestPipeline {
     }
 
     /// Whether the poll with this `sequence` may keep waiting for a change. A *poll* is a request of a watch. A poll
-    /// must not delay the answer to a later request, or the close of the connection.
+    /// must not delay the reply to a later request, or the close of the connection.
     pub fn may_wait(&self, sequence: u64) -> bool {
         self.requests.is_last(sequence) && (!self.phase.is_closing() || self.protocol.is_watching())
     }
@@ -280,7 +280,7 @@ impl RequestPipeline {
     }
 
     /// Returns the reason to close the connection, or `None` if the connection must stay open. A connection stays open
-    /// until it has written its last answer. The module `phase` has the rules.
+    /// until it has written its last reply. The module `phase` has the rules.
     pub fn finished(&self) -> Option<CloseReason> {
         let is_between_requests =
             || self.requests.is_drained() && self.input.bytes.is_empty() && !self.protocol.is_paused();
@@ -308,7 +308,7 @@ impl RequestPipeline {
         }
     }
 
-    /// Drops all further input. The connection closes after its last answer.
+    /// Drops all further input. The connection closes after its last reply.
     fn begin_close(&mut self, reason: CloseReason) {
         self.phase.begin_close(reason);
         self.input.bytes = BytesMut::new();

@@ -12,7 +12,7 @@ use raftkv_api::CloseReason;
 /// |---|---|---|---|---|
 /// | `Serving` | yes | `Draining` | `Closing` | never |
 /// | `Draining` | yes | no change | `DrainingAndClosing` | as soon as it is between two requests |
-/// | `Closing` | no | `DrainingAndClosing` | no change | after its last answer |
+/// | `Closing` | no | `DrainingAndClosing` | no change | after its last reply |
 /// | `DrainingAndClosing` | no | no change | no change | as in `Draining` (checked first), or as in `Closing` |
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Phase {
@@ -28,7 +28,7 @@ impl Phase {
         matches!(self, Phase::Closing(_) | Phase::DrainingAndClosing(_))
     }
 
-    /// Makes the connection close as soon as it is between two requests. All requests then have their answers, so the
+    /// Makes the connection close as soon as it is between two requests. All requests then have their replies, so the
     /// client need not repeat a request.
     pub fn begin_drain(&mut self) {
         match *self {

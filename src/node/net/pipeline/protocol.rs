@@ -49,13 +49,13 @@ impl ConnectionProtocol {
     }
 
     /// Whether the protocol's clients repeat a request only after a closed connection, and never after an error. A
-    /// stopping node then refuses nothing: it sends the answers that it has, and closes. A removed node, or a node that
+    /// stopping node then refuses nothing: it sends the replies that it has, and closes. A removed node, or a node that
     /// stays without a leader, also closes these connections.
     pub fn retries_only_after_close(&self) -> bool {
         matches!(self, Self::Redis(_))
     }
 
-    /// Whether the newest open answer is a watch, which goes on for as long as the connection lasts.
+    /// Whether the newest open reply is a watch, which goes on for as long as the connection lasts.
     #[inline(always)]
     pub fn is_watching(&self) -> bool {
         matches!(self, Self::Lines(lines) if lines.is_watching())
@@ -72,7 +72,7 @@ impl ConnectionProtocol {
         request.is_some_and(|request| matches!(request.action, SimpleAction::Get(_)))
     }
 
-    /// Whether the next request depends on an open answer. The pipeline must not decode meanwhile.
+    /// Whether the next request depends on an open reply. The pipeline must not decode meanwhile.
     #[inline(always)]
     pub(super) fn is_paused(&self) -> bool {
         match self {

@@ -1,12 +1,12 @@
 //! The fast path for gets under a leader lease. It decodes the gets at the front of a connection's input, and encodes
-//! their answers, in one pass.
+//! their replies, in one pass.
 //!
 //! A *simple get* reads one key, and is decoded directly from the input buffer. It needs no allocation, and no slot in
 //! the connection's request queue.
 //!
 //! `Dispatcher::read_gets` supplies the state, and the dispatcher checks the lease afterwards. Until then, the gets stay
-//! in the input, and their answers must not be written to the socket. If the lease has expired, the pipeline removes
-//! the answers from the output. The gets then go through the request queue like other requests.
+//! in the input, and their replies must not be written to the socket. If the lease has expired, the pipeline removes
+//! the replies from the output. The gets then go through the request queue like other requests.
 //!
 //! The connection's event loop runs this code. The code does no I/O and reads no clock.
 
@@ -20,9 +20,9 @@ use raftkv_wire::protocol::Protocol;
 use crate::RequestPipeline;
 use crate::dispatcher::local_reads::BATCH_KEYS_MAX;
 
-/// The gets whose provisional answers are in the output.
+/// The gets whose provisional replies are in the output.
 #[derive(Debug, Default)]
-pub struct AnsweredGets {
+pub struct RepliedGets {
     pub count: usize,
     /// The total length of these gets in the input.
     input_bytes: usize,
@@ -36,7 +36,7 @@ pub struct SimpleGets<'a> {
     unconfirmed_from: &'a mut Option<usize>,
 }
 
-/// Decodes gets from `input`, beginning with `first`. Writes their answers to `out`, until `out` contains
+/// Decodes gets from `input`, beginning with `first`. Writes their replies to `out`, until `out` contains
 /// `bytes_target` bytes.
 struct GetCodec<'a> {
     protocol: &'a mut dyn Protocol,
@@ -70,15 +70,15 @@ impl RequestPipeline {
         Some(SimpleGets { codec, home: user.home(), whole_key, unconfirmed_from })
     }
 
-    /// Removes the gets from the input, after the check of the lease has succeeded. Their answers may now be written.
+    /// Removes the gets from the input, after the check of the lease has succeeded. Their replies may now be written.
     #[inline]
-    pub(crate) fn confirm_gets(&mut self, gets: &AnsweredGets) {
+    pub(crate) fn confirm_gets(&mut self, gets: &RepliedGets) {
         self.unconfirmed_from = None;
         input::consume(&mut self.input.bytes, gets.input_bytes);
         self.decoded_requests += gets.count as u64;
     }
 
-    /// Removes the provisional answers from the output, because the lease has expired. The gets stay in the input, and
+    /// Removes the provisional replies from the output, because the lease has expired. The gets stay in the input, and
     /// will get slots like other requests.
     pub(crate) fn withdraw_gets(&mut self) {
         if let Some(start) = self.unconfirmed_from.take() {
@@ -90,21 +90,21 @@ impl RequestPipeline {
 impl SimpleGets<'_> {
     /// Answers as many gets as fit one batch. Returns `None` if the first get must go through the request queue.
     #[inline(always)]
-    pub fn answer(self, view: &CallerView<'_>, samples: &ReadSamples) -> Option<AnsweredGets> {
+    pub fn reply(self, view: &CallerView<'_>, samples: &ReadSamples) -> Option<RepliedGets> {
         let SimpleGets { codec, home, whole_key, unconfirmed_from } = self;
         let output_start = codec.out.len();
         let is_sampled = samples.are_wanted();
         let is_plain = home.is_none() && !is_sampled;
         // The first arm checks nothing. The second arm checks the caller's rights. The third arm also adds the user's
         // key prefix (`home`), and offers each key to the sampler of reads while that sampler wants keys.
-        let answered = match view.unguarded().filter(|_| is_plain) {
-            Some(whole) => codec.answer(view, |key| Some(whole.get(key))),
-            None if is_plain => codec.answer(
+        let replied = match view.unguarded().filter(|_| is_plain) {
+            Some(whole) => codec.reply(view, |key| Some(whole.get(key))),
+            None if is_plain => codec.reply(
                 view,
                 #[inline(always)]
                 |key| view.get(key),
             ),
-            None => codec.answer(view, |key| {
+            None => codec.reply(view, |key| {
                 let key = home.whole_key(key, whole_key);
                 if is_sampled {
                     samples.offer(key);
@@ -113,7 +113,7 @@ impl SimpleGets<'_> {
             }),
         }?;
         *unconfirmed_from = Some(output_start);
-        Some(answered)
+        Some(replied)
     }
 }
 
@@ -121,28 +121,28 @@ impl GetCodec<'_> {
     /// `find` looks up a key like [`CallerView::get`]. The compiler makes a separate loop for each closure, so a
     /// cluster without users pays for no check of rights.
     #[inline(always)]
-    fn answer<'r>(
+    fn reply<'r>(
         self,
         view: &CallerView<'_>,
         mut find: impl FnMut(&[u8]) -> Option<Option<&'r Record>>,
-    ) -> Option<AnsweredGets> {
+    ) -> Option<RepliedGets> {
         let GetCodec { protocol, input, first, out, bytes_target } = self;
         let output_start = out.len();
         let revision = view.revision();
         let leader = view.leader;
         let mut next = Some(first);
-        let mut batch = AnsweredGets::default();
+        let mut batch = RepliedGets::default();
         while let Some(SimpleRequest { action: SimpleAction::Get(key), id, input_bytes, .. }) = next
             && batch.count < BATCH_KEYS_MAX
             && out.len() < bytes_target
             && let Some(record) = find(key)
             && record.is_none_or(|record| record.value().len() <= SIMPLE_BYTES_MAX)
         {
-            protocol.answer_simple(id, &SimpleRead { record, revision, leader }, out);
+            protocol.reply_to_simple(id, &SimpleRead { record, revision, leader }, out);
             batch.count += 1;
             batch.input_bytes += input_bytes;
             if batch.count == 1 {
-                // Reserve the output once, assuming that the other gets and answers are like the first. The buffer
+                // Reserve the output once, assuming that the other gets and replies are like the first. The buffer
                 // would otherwise grow and move many times.
                 let gets_ahead = (input.len() - input_bytes) / input_bytes;
                 let free_bytes = bytes_target.saturating_sub(out.len());

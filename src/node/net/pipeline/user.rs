@@ -11,16 +11,16 @@
 //! | not from a login | the cluster's users change | the user that the certificate names now |
 //!
 //! The user changes only while no other request is open. So a login waits until all earlier requests have their
-//! answers, and the connection decodes no later request until the login is answered.
+//! replies, and the connection decodes no later request until the login is answered.
 //!
 //! A user may have a *home*: a key prefix. The node adds the prefix to each key in the user's requests, and removes the
-//! prefix from the keys in the answers. The connection's event loop runs this code. The code does no I/O and reads no
+//! prefix from the keys in the replies. The connection's event loop runs this code. The code does no I/O and reads no
 //! clock.
 
 use std::sync::Arc;
 
 use raftkv_api::access::{AccessMode, Caller, Home, Identity};
-use raftkv_api::{Answer, Error, Outcome, Reply, Request};
+use raftkv_api::{Error, Outcome, Reply, ReplyResult, Request};
 use raftkv_interthread::SharedState;
 use raftkv_redis::UserState;
 
@@ -77,7 +77,7 @@ impl ConnectionUser {
         if self.home().is_none() { Ok(request) } else { self.home().enter(request) }
     }
 
-    /// Removes the prefix of the user's home from the keys in an answer.
+    /// Removes the prefix of the user's home from the keys in a reply.
     #[inline]
     pub fn leave_home(&self, reply: &mut Reply) {
         if !self.home().is_none() {
@@ -115,9 +115,9 @@ impl ConnectionUser {
         }
     }
 
-    /// Applies the answer to a login, by the table at the top of this file.
-    pub fn on_login(&mut self, answer: &Answer) {
-        let identity = match answer {
+    /// Applies the reply to a login, by the table at the top of this file.
+    pub fn on_login(&mut self, reply: &ReplyResult) {
+        let identity = match reply {
             Ok(Outcome::LoggedIn(identity)) => {
                 Some(identity).filter(|identity| !identity.caller.is_anonymous()).cloned()
             }

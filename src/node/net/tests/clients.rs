@@ -53,7 +53,7 @@ fn lines_and_frames_are_served_on_one_port() {
     assert_eq!(lines.rest_text(), raftkv_wire::HELP);
 }
 
-/// The manual promises this. The tests of `replica` check the answers of consensus.
+/// The manual promises this. The tests of `replica` check the replies of consensus.
 #[test]
 fn a_refusal_by_the_net_thread_names_no_leader() {
     let node = Node::alone(NetLimits { requests_max: 1, ..NetLimits::default() });
@@ -69,8 +69,8 @@ fn a_refusal_by_the_net_thread_names_no_leader() {
     let done = Reply { leader: Some(leader), ..value(&"1".into()) };
     node.send(ToNet::Reply { origin, ready: Moment::ZERO, reply: done.clone() });
     for (id, code) in [(1, Some(ErrorCode::ValueTooLarge)), (2, None), (3, Some(ErrorCode::Busy))] {
-        let (answered, reply) = client.reply();
-        assert_eq!((answered, reply.result.err().map(|error| error.code)), (id, code));
+        let (replied, reply) = client.reply();
+        assert_eq!((replied, reply.result.err().map(|error| error.code)), (id, code));
         assert_eq!(reply.leader, done.leader.clone().filter(|_| code.is_none()));
     }
     let page = include_str!("../../../manual/formats.md").split_whitespace().collect::<Vec<_>>().join(" ");
@@ -78,7 +78,7 @@ fn a_refusal_by_the_net_thread_names_no_leader() {
 }
 
 #[test]
-fn a_client_that_ends_its_input_gets_every_answer_and_then_the_end() {
+fn a_client_that_ends_its_input_gets_every_reply_and_then_the_end() {
     let node = Node::with_store(NetLimits::default());
     let mut client = node.connect();
     client.write("PUT a 1\nGET a\nDELETE a\nGET a");
@@ -105,9 +105,9 @@ fn no_input_is_forgotten_when_each_turn_does_one_thing() {
         client.end();
     }
     for (n, client) in clients.iter_mut().enumerate() {
-        let answers: String = (0..20).map(|i| format!("OK\n{i}\n")).collect();
+        let replies: String = (0..20).map(|i| format!("OK\n{i}\n")).collect();
         let listed: String = [1, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19].map(|i| format!("{n}.{i}\n")).concat();
-        assert_eq!(client.rest_text(), answers + &listed + "END\n", "client {n}");
+        assert_eq!(client.rest_text(), replies + &listed + "END\n", "client {n}");
     }
 }
 
@@ -131,7 +131,7 @@ fn nothing_is_lost_with_a_budget_of_one_and_buffers_that_hold_little_when_the_cl
     // Accepted connections inherit these options.
     socket2::SockRef::from(&port).set_recv_buffer_size(1).unwrap();
     socket2::SockRef::from(&port).set_send_buffer_size(1).unwrap();
-    let node = Node::start(config(1, port, &[], least())).with_answers();
+    let node = Node::start(config(1, port, &[], least())).with_replies();
     let asking: Vec<_> = (0..clients)
         .map(|n: usize| {
             let mut client = node.connect();
@@ -145,9 +145,9 @@ fn nothing_is_lost_with_a_budget_of_one_and_buffers_that_hold_little_when_the_cl
                 writer.end();
             });
             thread::spawn(move || {
-                let answers = client.rest_text();
+                let replies = client.rest_text();
                 writing.join().unwrap();
-                assert!(answers == format!("OK\n{large}\n").repeat(rounds), "client {n}: {} bytes", answers.len());
+                assert!(replies == format!("OK\n{large}\n").repeat(rounds), "client {n}: {} bytes", replies.len());
             })
         })
         .collect();
@@ -155,7 +155,7 @@ fn nothing_is_lost_with_a_budget_of_one_and_buffers_that_hold_little_when_the_cl
 }
 
 #[test]
-fn an_answer_that_comes_long_after_the_client_ended_its_input_still_reaches_it() {
+fn a_reply_that_comes_long_after_the_client_ended_its_input_still_reaches_it() {
     let node = Node::alone(NetLimits::default());
     let (mut client, mut observer) = (node.connect(), node.connect());
     client.write("GET a\nGET b\n");
@@ -173,7 +173,7 @@ fn an_answer_that_comes_long_after_the_client_ended_its_input_still_reaches_it()
 }
 
 #[test]
-fn an_answer_for_a_closed_connection_never_reaches_the_next_connection_in_its_slot() {
+fn a_reply_for_a_closed_connection_never_reaches_the_next_connection_in_its_slot() {
     let node = Node::alone(NetLimits::default());
     let (mut gone, mut observer) = (node.connect(), node.connect());
     gone.write("GET old\n");
@@ -233,17 +233,17 @@ fn at_the_bound_of_connections_accepting_pauses_until_a_connection_closes() {
 }
 
 #[test]
-fn a_stopping_node_writes_the_ready_answers_and_closes_the_other_connections() {
+fn a_stopping_node_writes_the_ready_replies_and_closes_the_other_connections() {
     let mut node = Node::alone(NetLimits::default());
-    let (mut answered, mut waiting) = (node.connect(), node.connect());
-    answered.write("GET a\n");
+    let (mut replied, mut waiting) = (node.connect(), node.connect());
+    replied.write("GET a\n");
     let (origin, _) = node.request();
     waiting.write("GET b\n");
     node.request();
     let large = Bytes::from(vec![b'x'; 1_000_000]);
     let reply = ToNet::Reply { origin, ready: Moment::ZERO, reply: value(&large) };
     crate::send_all(&node.mailbox, &mut vec![reply, ToNet::Stop]);
-    assert_eq!(answered.rest().len(), large.len() + 1);
+    assert_eq!(replied.rest().len(), large.len() + 1);
     assert_eq!(waiting.rest(), b"");
     node.stop();
     assert!(TcpStream::connect(node.address).is_err(), "the port is still in use");

@@ -60,8 +60,8 @@ impl Group {
         self.reply(origin, Ok(Outcome::Value { revision: Revision(revision), found: None }));
     }
 
-    /// The next request is a client's get of `key`. It gets the answer that the key is absent.
-    fn answer_get(&self, key: &str) {
+    /// The next request is a client's get of `key`. It gets the reply that the key is absent.
+    fn reply_to_get(&self, key: &str) {
         let (origin, request) = self.first.request();
         assert!(!matches!(origin.address, ReplyAddress::Confirmation(_)));
         assert_eq!(request, Request::Get { key: Bytes::copy_from_slice(key.as_bytes()), revision: None });
@@ -151,7 +151,7 @@ fn a_read_goes_to_consensus_if_the_state_has_lost_the_confirmed_revision_or_is_w
         group.shared.served.publish_integrity(is_intact);
         client.write("ANY GET k\n");
         group.confirm(group.confirmation(), revision);
-        group.answer_get("k");
+        group.reply_to_get("k");
         assert_eq!(client.line(), "(nil)");
     }
 }
@@ -166,8 +166,8 @@ fn after_one_read_has_gone_to_consensus_the_held_reads_of_its_connection_follow(
     client.write("ANY GET k\n");
     group.confirm(group.confirmation(), 1);
     group.reply(declined, Err(Error::new(ErrorCode::NotLeader, "no reads here")));
-    group.answer_get("first");
-    group.answer_get("k");
+    group.reply_to_get("first");
+    group.reply_to_get("k");
     assert_eq!([client.line(), client.line()], ["(nil)", "(nil)"]);
 }
 

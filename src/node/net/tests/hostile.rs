@@ -20,9 +20,9 @@ fn the_first_byte_decides_and_every_byte_has_one_decision() {
         match first {
             0 | 1 | b'\r' | b'\n' | b' '..=b')' | b'+'..=b'~' => {
                 client.end();
-                let answer = client.rest_text();
+                let reply = client.rest_text();
                 let is_line = first > b' ';
-                assert_eq!(answer.starts_with("ERR "), is_line, "{first:#x}: {answer:?}");
+                assert_eq!(reply.starts_with("ERR "), is_line, "{first:#x}: {reply:?}");
                 open += 1;
             }
             b'*' => {
@@ -45,7 +45,7 @@ fn the_first_byte_decides_and_every_byte_has_one_decision() {
 fn text_is_known_by_its_byte_order_mark_in_whatever_pieces_it_comes() {
     let node = Node::with_store(NetLimits::default());
     let wide = "ERR bad_arguments the text is UTF-16 or UTF-32";
-    for (text, answer) in [
+    for (text, expected) in [
         (&b"\xef\xbb\xbfPUT a 1\n\xef\xbb\xbfGET a\n"[..], "OK\n1\n"),
         (b"\xef\xbb\xbf", ""),
         (b"\xff\xfeP\0U\0T\0 \0", wide),
@@ -63,7 +63,7 @@ fn text_is_known_by_its_byte_order_mark_in_whatever_pieces_it_comes() {
             text.chunks(pieces).for_each(|piece| client.write(piece));
             client.end();
             let said = client.rest_text();
-            assert!(said.starts_with(answer) && said.is_empty() == answer.is_empty(), "{text:?}: {said:?}");
+            assert!(said.starts_with(expected) && said.is_empty() == expected.is_empty(), "{text:?}: {said:?}");
         }
     }
     let mut client = node.connect();
@@ -72,14 +72,14 @@ fn text_is_known_by_its_byte_order_mark_in_whatever_pieces_it_comes() {
     assert!(reply.result.unwrap_err().message.contains("there is a byte-order mark before the first frame"));
 }
 
-/// A client that keeps its side of the connection open waits for an answer to its one incomplete line.
+/// A client that keeps its side of the connection open waits for a reply to its one incomplete line.
 #[test]
 fn lines_that_end_in_cr_alone_are_explained_when_their_time_is_over() {
     let node = Node::with_store(NetLimits { frame_deadline: Duration::from_millis(50), ..NetLimits::default() });
     let mut client = node.connect();
     client.write("PUT a 2\rPUT b 3\r");
-    let answer = client.line();
-    assert!(answer.starts_with("ERR bad_arguments the lines end in CR alone"), "{answer}");
+    let reply = client.line();
+    assert!(reply.starts_with("ERR bad_arguments the lines end in CR alone"), "{reply}");
     assert_eq!(client.rest(), b"");
     assert_eq!(node.connect().ask("GET a"), "(nil)");
 }
@@ -119,7 +119,7 @@ fn an_invalid_frame_gets_the_reason_and_closes_the_connection() {
 }
 
 #[test]
-fn a_length_that_is_no_protocol_is_closed_without_an_answer() {
+fn a_length_that_is_no_protocol_is_closed_without_a_reply() {
     let node = Node::with_store(NetLimits::default());
     for length in [1 << 31, u32::MAX] {
         let mut client = node.connect();
@@ -338,14 +338,14 @@ fn a_line_that_is_too_long_is_told_so_even_while_it_is_still_being_sent() {
 }
 
 #[test]
-fn further_input_of_the_client_causes_no_reset_that_loses_the_last_answer() {
+fn further_input_of_the_client_causes_no_reset_that_loses_the_last_reply() {
     let node = Node::with_store(NetLimits::default());
     let mut client = node.connect();
     client.write([&b"PUT a 1\nQUIT\n"[..], &[b'x'; 1_000_000]].concat());
     client.end();
-    let mut answers = Vec::new();
-    client.0.read_to_end(&mut answers).expect("an end, not a reset");
-    assert_eq!(answers, b"OK\n");
+    let mut replies = Vec::new();
+    client.0.read_to_end(&mut replies).expect("an end, not a reset");
+    assert_eq!(replies, b"OK\n");
 }
 
 /// The limit on file descriptors applies to the whole process. So this test starts itself again in a process of its
@@ -382,7 +382,7 @@ fn without_descriptors_accepting_pauses_and_does_not_spin() {
     assert_eq!(tries, 1, "the node tried again although no connection had closed");
     // This frees two descriptors, one of the test and one of the node.
     drop(first);
-    let mut answer = [0; 5];
-    waiting.read_exact(&mut answer).unwrap();
-    assert_eq!(&answer, b"PONG\n");
+    let mut reply = [0; 5];
+    waiting.read_exact(&mut reply).unwrap();
+    assert_eq!(&reply, b"PONG\n");
 }

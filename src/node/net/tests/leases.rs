@@ -24,8 +24,8 @@ fn while_a_lease_is_held_reads_are_answered_without_consensus() {
     let (node, shared) = with_lease(|| Moment(99));
     let mut client = node.connect();
     client.write("GET k\nLIST LIMIT 5\nGET none\nGET k\n");
-    let answers: Vec<String> = (0..5).map(|_| client.line()).collect();
-    assert_eq!(answers, ["old", "k", "END", "(nil)", "old"]);
+    let replies: Vec<String> = (0..5).map(|_| client.line()).collect();
+    assert_eq!(replies, ["old", "k", "END", "(nil)", "old"]);
     assert!(node.from_net.is_empty(), "consensus was asked");
     shared.served.publish(None);
     client.write("GET k\n");
@@ -96,7 +96,7 @@ fn the_clock_is_sampled_once_for_each_batch_of_reads() {
         [("GET k\n", 1, "STAT k\n"), ("GET k\n", 64, "GET k\n"), ("GET \"k\"\n", 64, "GET k\n")]
     {
         let mut client = node.connect();
-        // Small answers let the connection dispatch many reads together.
+        // Small replies let the connection dispatch many reads together.
         for _ in 0..20 {
             CLOCK.store(0, Ordering::Relaxed);
             assert_eq!(client.ask("GET \"k\""), "old");
@@ -122,7 +122,7 @@ fn a_listing_ends_its_batch() {
 }
 
 #[test]
-fn a_batch_of_reads_that_the_lease_has_not_covered_gets_its_answers_from_consensus() {
+fn a_batch_of_reads_that_the_lease_has_not_covered_gets_its_replies_from_consensus() {
     let (node, _) = with_lease(|| Moment(100));
     for read in ["GET k\n", "GET \"k\"\n"] {
         let mut client = node.connect();

@@ -83,7 +83,7 @@ impl Node {
         Hello::new(identity(from), node_id(self.id))
     }
 
-    /// Connects to this node and sends `hello`. Returns the connection and the answer.
+    /// Connects to this node and sends `hello`. Returns the connection and the reply.
     fn greet(&self, hello: &Hello) -> (Client, HelloReply) {
         let (mut client, mut bytes) = (self.connect(), BytesMut::new());
         raftkv_wire::encode_hello(hello, &mut bytes);
@@ -341,14 +341,14 @@ fn the_reached_process_keeps_the_link_against_a_duplicate_and_both_learn_of_each
     assert_eq!(one.counters.closed(CloseReason::Superseded), links, "the link was taken again");
 }
 
-/// The peer accepts the link and at once ends it for a newer one. Both answers come in one TCP segment.
+/// The peer accepts the link and at once ends it for a newer one. Both replies come in one TCP segment.
 #[test]
 fn a_link_that_its_peer_ends_says_why_also_when_it_has_just_come_up() {
     let peer = listener();
     let node = Node::start(config(1, listener(), &[(2, peer.local_addr().unwrap())], quick()));
     let mut dialed = Client(peer.accept().unwrap().0);
     dialed.frame();
-    let mut answers = BytesMut::new();
+    let mut replies = BytesMut::new();
     for refusal in [None, Some("there is another one".to_string())] {
         raftkv_wire::encode_hello_reply(
             &HelloReply {
@@ -358,10 +358,10 @@ fn a_link_that_its_peer_ends_says_why_also_when_it_has_just_come_up() {
                 replaced_by: None,
                 is_duplicate_id: None,
             },
-            &mut answers,
+            &mut replies,
         );
     }
-    dialed.write(&answers);
+    dialed.write(&replies);
     assert_eq!(node.link_up(), node_id(2));
     node.link_down("it has ended the link: there is another one");
 }
@@ -646,8 +646,8 @@ fn in_the_reserve_for_peers_every_request_in_frames_is_answered_busy_under_its_i
     second.write(&bytes);
     second.end();
     for id in 1..=3 {
-        let (answered, reply) = second.reply();
-        assert_eq!((answered, reply.result.unwrap_err().code, reply.leader), (id, ErrorCode::Busy, None));
+        let (replied, reply) = second.reply();
+        assert_eq!((replied, reply.result.unwrap_err().code, reply.leader), (id, ErrorCode::Busy, None));
     }
     assert_eq!(second.rest(), b"");
     node.await_count(&mut first, "its end", |counters| counters.closed(CloseReason::TooManyConnections) == 1);
@@ -719,9 +719,9 @@ fn a_transaction_is_not_forwarded_to_an_older_leader() {
     assert_eq!(refusal.code, ErrorCode::UpgradeNeeded, "{refusal}");
 }
 
-/// The answers would fill the link's queue twice, and heartbeats need that link.
+/// The replies would fill the link's queue twice, and heartbeats need that link.
 #[test]
-fn large_answers_to_forwarded_transactions_become_unknown_before_they_break_the_link() {
+fn large_replies_to_forwarded_transactions_become_unknown_before_they_break_the_link() {
     let (node, mut peer) = linked_to(TRANSACTIONS_LEVEL);
     let found = RecordMaker::default().create(b"k", &vec![0; 1 << 20], Revision(1)).found();
     let result =
@@ -742,11 +742,11 @@ fn large_answers_to_forwarded_transactions_become_unknown_before_they_break_the_
 }
 
 #[test]
-fn large_answers_to_interleaved_reads_leave_space_for_the_answers_of_other_clients() {
+fn large_replies_to_interleaved_reads_leave_space_for_the_replies_of_other_clients() {
     let (node, mut peer) = linked_to(TRANSACTIONS_LEVEL);
     let reply = value(&vec![0; 1 << 20].into());
-    let answer = |id| ToNet::ForwardReply { to: node_id(2), id, reply: reply.clone(), is_interleaved: id < 63 };
-    crate::send_all(&node.mailbox, &mut (0..64).map(answer).collect());
+    let forward_reply = |id| ToNet::ForwardReply { to: node_id(2), id, reply: reply.clone(), is_interleaved: id < 63 };
+    crate::send_all(&node.mailbox, &mut (0..64).map(forward_reply).collect());
     let error = |_| match raftkv_wire::decode_peer(peer.frame(), node_id(1), node_id(2), InstanceId(1)).unwrap() {
         PeerFrame::ForwardReply { reply, .. } => reply.result.err().map(|error| error.code),
         other => panic!("{other:?}"),
@@ -774,9 +774,9 @@ fn a_peer_of_an_older_level_gets_no_message_that_it_does_not_know() {
 fn a_program_that_answers_a_hello_with_other_bytes_is_no_peer() {
     let other = listener();
     let node = Node::start(config(1, listener(), &[(2, other.local_addr().unwrap())], quick()));
-    for answer in [&b"HTTP/1.1 400 Bad Request\r\n"[..], b"\0\0\0\x03abc", b"\0\0\0\0", &[0xff; 100]] {
+    for reply in [&b"HTTP/1.1 400 Bad Request\r\n"[..], b"\0\0\0\x03abc", b"\0\0\0\0", &[0xff; 100]] {
         let (mut socket, _) = other.accept().unwrap();
-        socket.write_all(answer).unwrap();
+        socket.write_all(reply).unwrap();
         node.link_down("its answer to the handshake is not valid");
     }
     let (socket, _) = other.accept().unwrap();

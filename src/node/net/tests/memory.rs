@@ -13,7 +13,7 @@ fn full_node(connection_sizing: BudgetSizing) -> (Node, Arc<SharedState>) {
     let config = NetConfig { connection_sizing, ..config(1, listener(), &[], NetLimits::default()) };
     let shared = Arc::clone(&config.shared);
     shared.memory.set_limit(32 * 1024, 32 * 1024);
-    (Node::start(config).with_answers(), shared)
+    (Node::start(config).with_replies(), shared)
 }
 
 #[test]
@@ -56,7 +56,7 @@ fn a_quick_upload_passes_slow_ones_whose_wait_the_node_counts() {
     let limits = NetLimits { buffered_bytes_max: 4 << 20, jam_deadline: DEADLINE, ..NetLimits::default() };
     let config = config(1, listener(), &[], limits);
     let shared = Arc::clone(&config.shared);
-    let node = Node::start(config).with_answers();
+    let node = Node::start(config).with_replies();
     let has_ended = AtomicBool::new(false);
     let mut slow_clients = Vec::from_iter((0..30).map(|_| node.connect().0));
     for socket in &mut slow_clients {
@@ -87,9 +87,9 @@ fn a_new_reader_does_not_wait_until_all_stalled_readers_before_it_are_closed() {
     let jam_deadline = Duration::from_millis(50);
     let config =
         config(1, listener(), &[], NetLimits { buffered_bytes_max: 4 << 20, jam_deadline, ..NetLimits::default() });
-    let node = Node::start(config).with_answers();
+    let node = Node::start(config).with_replies();
     let mut quick = node.connect();
-    // The pool stores equal answers once, so each reader needs a value of its own.
+    // The pool stores equal replies once, so each reader needs a value of its own.
     let value_of = |reader: u64| String::from_iter((0..100_000).map(|at| format!("{reader:03}{at:07}")));
     (0..=STALLED).for_each(|reader| assert_eq!(quick.ask(&format!("PUT {reader} {}", value_of(reader))), "OK"));
     let _stalled = Vec::from_iter((0..STALLED).map(|reader| {

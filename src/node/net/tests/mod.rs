@@ -47,12 +47,12 @@ fn put_done() -> Reply {
     Reply { result: Ok(Outcome::Put { revision: Revision(1) }), leader: None }
 }
 
-/// A map that answers requests like a node. The answers show the order in which the requests took effect.
+/// A map that answers requests like a node. The replies show the order in which the requests took effect.
 #[derive(Default)]
 struct Store(BTreeMap<Bytes, Bytes>);
 
 impl Store {
-    fn answer(&mut self, request: Request) -> Reply {
+    fn reply(&mut self, request: Request) -> Reply {
         let revision = Revision(1);
         let outcome = match request {
             Request::Write(Operation::Put { key, value }) => {
@@ -64,7 +64,7 @@ impl Store {
             }
             Request::Writes(operations) => {
                 let written =
-                    operations.into_iter().map(|operation| match self.answer(Request::Write(operation)).result {
+                    operations.into_iter().map(|operation| match self.reply(Request::Write(operation)).result {
                         Ok(Outcome::Deleted { existed, .. }) => Written::Deleted { existed },
                         _ => Written::Put,
                     });
@@ -186,10 +186,10 @@ impl Node {
 
     /// Starts a net thread whose requests are answered from a [`Store`].
     fn with_store(limits: NetLimits) -> Node {
-        Node::alone(limits).with_answers()
+        Node::alone(limits).with_replies()
     }
 
-    fn with_answers(self) -> Node {
+    fn with_replies(self) -> Node {
         let (from_net, mailbox) = (self.from_net.clone(), self.mailbox.clone());
         thread::spawn(move || {
             let mut store = Store::default();
@@ -197,7 +197,7 @@ impl Node {
                 let FromNet::Request { origin, request, .. } = event else { continue };
                 crate::send_all(
                     &mailbox,
-                    &mut vec![ToNet::Reply { origin, ready: Moment::ZERO, reply: store.answer(request) }],
+                    &mut vec![ToNet::Reply { origin, ready: Moment::ZERO, reply: store.reply(request) }],
                 );
             }
         });
@@ -231,7 +231,7 @@ impl Node {
         Client::connect(self.address)
     }
 
-    /// Sends a request that the net thread answers itself. Its answer shows that the loop has handled all earlier
+    /// Sends a request that the net thread answers itself. Its reply shows that the loop has handled all earlier
     /// events.
     fn assert_alive(&self) {
         assert_eq!(self.connect().ask("PING"), "PONG");

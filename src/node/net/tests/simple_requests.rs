@@ -1,4 +1,4 @@
-//! Each simple request means the same as the general parser finds in its bytes, and gets the same answer.
+//! Each simple request means the same as the general parser finds in its bytes, and gets the same reply.
 
 use std::sync::Arc;
 
@@ -81,7 +81,7 @@ impl RespHost for Host {
 fn greeted<P: Protocol>(mut protocol: P, greeting: &[u8]) -> P {
     if let Next::Request { .. } = protocol.next(&mut greeting.into(), false) {
         protocol
-            .answer(&Reply { result: Ok(Outcome::Put { revision: Revision(1) }), leader: None }, &mut BytesMut::new());
+            .reply(&Reply { result: Ok(Outcome::Put { revision: Revision(1) }), leader: None }, &mut BytesMut::new());
     }
     protocol
 }
@@ -131,21 +131,21 @@ fn compare_one<P: Protocol>(
             let found = record.as_ref().map(|record| record.found());
             let reply = Reply { result: Ok(Outcome::Value { revision, found }), leader: leader.clone() };
             if testing::flag(random) {
-                quick.answer_simple(simple.id, &read, &mut quick_output);
+                quick.reply_to_simple(simple.id, &read, &mut quick_output);
             } else {
                 quick.open_simple(simple.id);
-                quick.answer(&reply, &mut quick_output);
+                quick.reply(&reply, &mut quick_output);
             }
             reply
         }
         SimpleAction::Write(_) => {
             let reply = Reply { result: Ok(Outcome::Deleted { revision, existed: true }), leader };
             quick.open_simple(simple.id);
-            quick.answer(&reply, &mut quick_output);
+            quick.reply(&reply, &mut quick_output);
             reply
         }
     };
-    general.answer(&reply, &mut general_output);
+    general.reply(&reply, &mut general_output);
     assert_eq!(quick_output, general_output, "{shown}");
 }
 

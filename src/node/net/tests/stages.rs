@@ -1,4 +1,4 @@
-//! The measurements of the net thread, and its answers to clients that ask for latencies.
+//! The measurements of the net thread, and its replies to clients that ask for latencies.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -33,7 +33,7 @@ fn count(stages: &Stages, stage: Stage) -> u64 {
 }
 
 #[test]
-fn each_request_is_measured_to_where_it_is_handed_on_and_each_answer_to_its_socket() {
+fn each_request_is_measured_to_where_it_is_handed_on_and_each_reply_to_its_socket() {
     static LOOKS: AtomicU64 = AtomicU64::new(0);
     let (node, stages) = measuring(clock!(LOOKS), NetLimits::default());
     let mut client = node.connect();
@@ -49,7 +49,7 @@ fn each_request_is_measured_to_where_it_is_handed_on_and_each_answer_to_its_sock
     let reply = |(origin, _): (Origin, Moment)| ToNet::Reply { origin, ready, reply: put_done() };
     crate::send_all(&node.mailbox, &mut requests.map(reply).into());
     assert_eq!([(); 3].map(|()| client.line()), ["OK", "OK", "PONG"]);
-    // After this call, the turn that wrote the answers has ended.
+    // After this call, the turn that wrote the replies has ended.
     node.assert_alive();
     assert_eq!((count(&stages, Stage::Decode), count(&stages, Stage::ApplyToReply)), (2, 2));
     let said = stages.latency(node_id(1)).stages;
@@ -68,8 +68,8 @@ fn however_often_latencies_are_asked_for_they_are_put_together_once_a_turn() {
     let mut client = node.connect();
     client.write(&bytes);
     for id in 0..asked {
-        let (answered, reply) = client.reply();
-        assert_eq!(answered, id);
+        let (replied, reply) = client.reply();
+        assert_eq!(replied, id);
         match reply.result {
             Ok(Outcome::Latency(latency)) => {
                 let said = latency.stages.iter().find(|said| said.stage == Stage::Fsync).unwrap();
@@ -83,7 +83,7 @@ fn however_often_latencies_are_asked_for_they_are_put_together_once_a_turn() {
     node.assert_alive();
     let looks = LOOKS.load(Ordering::Relaxed) - before.0;
     let turns = node.counters.turns.load(Ordering::Relaxed) - before.1;
-    // One reading when requests are delivered, and one for the answers.
+    // One reading when requests are delivered, and one for the replies.
     assert!(looks <= 2 * turns, "{looks} readings of the clock in {turns} turns");
     let mut lines = node.connect();
     assert_eq!(lines.ask("STATUS LATENCY"), "id: 1");

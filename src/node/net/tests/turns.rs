@@ -164,12 +164,12 @@ fn a_turn_pushes_a_shared_page_within_its_budgets_of_connections_and_bytes() {
 
 #[test]
 fn a_heartbeat_leaves_in_the_same_turn_however_much_output_waits_for_clients() {
-    let (turn, connection, answer) = (64 * 1024, 16 * 1024, 200_000);
+    let (turn, connection, value_bytes) = (64 * 1024, 16 * 1024, 200_000);
     let limits =
         NetLimits { turn_client_bytes_max: turn, turn_connection_bytes_max: connection, ..NetLimits::default() };
     let mut node = Stepped::start(limits);
     let mut asking = node.asking();
-    let reply = value(&vec![b'v'; answer].into());
+    let reply = value(&vec![b'v'; value_bytes].into());
     let reply_to =
         |(_, origin): &(Client, Origin)| ToNet::Reply { origin: *origin, ready: Moment::ZERO, reply: reply.clone() };
     crate::send_all(&node.mailbox, &mut asking.iter().map(reply_to).collect());
@@ -182,19 +182,19 @@ fn a_heartbeat_leaves_in_the_same_turn_however_much_output_waits_for_clients() {
         assert!(written <= turn + connection, "{written} bytes to clients in one turn");
         let (least, most) = (*arrived.iter().min().unwrap(), *arrived.iter().max().unwrap());
         assert!(least > 0 || most <= 2 * connection, "one client has {most} bytes, another has none");
-        if least == answer + 1 {
+        if least == value_bytes + 1 {
             break;
         }
         // Each byte uses the budget twice, when it is encoded and when it is written. And a turn may leave a part of
         // its budget unused.
         assert!(
-            round <= 3 * (CLIENTS * answer / (turn / DEFERRED_TURN_PARTS)) as u64,
+            round <= 3 * (CLIENTS * value_bytes / (turn / DEFERRED_TURN_PARTS)) as u64,
             "no end after {round} turns: {arrived:?}"
         );
     }
 }
 
-/// Three connections use the same slot: a client that has left before its answer comes, a peer whose connection is
+/// Three connections use the same slot: a client that has left before its reply comes, a peer whose connection is
 /// reset, and a new client. The poll reports the reset and the new client in the same turn.
 #[test]
 fn a_token_that_is_used_again_within_one_batch_of_events_belongs_to_its_new_owner_alone() {
@@ -218,7 +218,7 @@ fn a_token_that_is_used_again_within_one_batch_of_events_belongs_to_its_new_owne
     drop(peer);
     let mut next = Client::connect(node.address);
     next.write("GET next\n");
-    let answer_to =
+    let reply_to =
         |origin, text: &'static [u8]| ToNet::Reply { origin, ready: Moment::ZERO, reply: value(&text.into()) };
     node.net.turn().unwrap();
     let events: Vec<FromNet> = node.from_net.try_iter().collect();
@@ -229,7 +229,7 @@ fn a_token_that_is_used_again_within_one_batch_of_events_belongs_to_its_new_owne
         "the slot is used again in this very turn"
     );
     assert_eq!(origin.sequence, first_asked.sequence, "only the generation tells the two answers apart");
-    crate::send_all(&node.mailbox, &mut vec![answer_to(first_asked, b"first"), answer_to(origin, b"next")]);
+    crate::send_all(&node.mailbox, &mut vec![reply_to(first_asked, b"first"), reply_to(origin, b"next")]);
     node.net.turn().unwrap();
     assert_eq!(next.line(), "next");
     next.write("PING\n");
@@ -238,9 +238,9 @@ fn a_token_that_is_used_again_within_one_batch_of_events_belongs_to_its_new_owne
 }
 
 /// The client has ended its output, so the loop does not read from it and can't notice the reset. It notices when it
-/// writes the answer.
+/// writes the reply.
 #[test]
-fn an_answer_to_a_client_that_is_gone_ends_its_connection_and_nothing_else() {
+fn a_reply_to_a_client_that_is_gone_ends_its_connection_and_nothing_else() {
     let mut node = Stepped::start(NetLimits::default());
     let mut client = Client::connect(node.address);
     client.write("GET a\n");
@@ -293,10 +293,10 @@ fn a_peer_is_read_before_the_clients_which_share_the_turns() {
     assert_eq!(requests, CLIENTS, "each client was read once");
 }
 
-/// The GET waits for the answer to the PUT. So the loop delivers it late in the turn, when it writes that answer. If
+/// The GET waits for the reply to the PUT. So the loop delivers it late in the turn, when it writes that reply. If
 /// the loop did not call `turn_ends` after that, consensus would sleep with an event in its inbox.
 #[test]
-fn a_request_that_an_answer_releases_is_followed_by_a_wake_of_consensus() {
+fn a_request_that_a_reply_releases_is_followed_by_a_wake_of_consensus() {
     enum Heard {
         Event(FromNet),
         TurnEnds,
@@ -356,7 +356,7 @@ fn a_turn_takes_only_a_few_handshakes() {
 }
 
 #[test]
-fn a_small_answer_passes_the_large_answers_that_earlier_turns_have_left() {
+fn a_small_reply_passes_the_large_replies_that_earlier_turns_have_left() {
     let mut node = Stepped::start(NetLimits {
         turn_connections_max: 1,
         turn_connection_bytes_max: 16 * 1024,
@@ -419,7 +419,7 @@ fn unread_input_of_a_peer_does_not_delay_a_stop() {
 }
 
 #[test]
-fn a_client_with_unread_input_gets_its_last_answer_and_the_end_at_a_stop() {
+fn a_client_with_unread_input_gets_its_last_reply_and_the_end_at_a_stop() {
     let mut stepped = Stepped::start(NetLimits { linger_deadline: DEADLINE, ..NetLimits::default() });
     let mut client = Client::connect(stepped.address);
     client.write("GET a\n");

@@ -36,10 +36,8 @@ impl Node {
         client.write("KEY WATCH k FROM 1\n");
         let (origin, read) = self.request();
         let store = shared.served.store();
-        let reply = raftkv_interthread::reads::answer(
-            &Permit::new(store.view(), origin.requester.caller, &read).unwrap(),
-            None,
-        );
+        let reply =
+            raftkv_interthread::reads::reply(&Permit::new(store.view(), origin.requester.caller, &read).unwrap(), None);
         self.send(ToNet::Reply { origin, reply, ready: Moment::ZERO });
         assert_eq!(client.line(), "1 PUT k v");
         client
@@ -54,7 +52,7 @@ impl Client {
         self.write(frame);
     }
 
-    /// The id of the next answer, the revisions of its changes, and its next revision.
+    /// The id of the next reply, the revisions of its changes, and its next revision.
     fn page(&mut self) -> (u64, Vec<u64>, u64) {
         let (id, reply) = self.reply();
         let Ok(Outcome::Changes { page, .. }) = reply.result else { panic!("{reply:?}") };

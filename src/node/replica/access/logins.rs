@@ -162,7 +162,7 @@ impl Authenticator {
         if let Some(job) = self.logins.take_job(turn.now) {
             effects.password_job = Some(job);
         }
-        for (login, verdict) in self.logins.take_answers() {
+        for (login, verdict) in self.logins.take_replies() {
             let result = match verdict {
                 PasswordVerdict::Right(caller) => {
                     turn.state.shared().served.access().identity_of(caller).ok_or_else(|| {

@@ -22,8 +22,8 @@ use raftkv_api::access::{AccessChange, AccessMode, Caller, Needs, Privilege, Sec
 use raftkv_api::protobuf::LoggedCommand;
 use raftkv_api::redis::ScriptForm;
 use raftkv_api::{
-    Answer, CapacityLimit, CommandKind, Error, ErrorCode, GroupAdmission, Handling, Instruction, KeyRange,
-    MemberChange, Outcome, Request, Routine, Status,
+    CapacityLimit, CommandKind, Error, ErrorCode, GroupAdmission, Handling, Instruction, KeyRange, MemberChange,
+    Outcome, ReplyResult, Request, Routine, Status,
 };
 use raftkv_auth::{Access, Rates, secrets};
 use raftkv_base::address::is_loopback;
@@ -292,7 +292,13 @@ impl AccessControl {
     }
 
     /// Gives each write of a refused run the sentence about its own key.
-    pub fn refusal_of(&self, state: &StateMachine, recipient: Recipient, write: &Request, refusal: Error) -> Answer {
+    pub fn refusal_of(
+        &self,
+        state: &StateMachine,
+        recipient: Recipient,
+        write: &Request,
+        refusal: Error,
+    ) -> ReplyResult {
         match write {
             Request::WriteGroup(group)
                 if group.admission == GroupAdmission::EachWrite && refusal.code == ErrorCode::PermissionDenied =>

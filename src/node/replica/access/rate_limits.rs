@@ -42,7 +42,7 @@ pub fn admit(
         _ => origin.requests,
     };
     let admitted = rates.admit(now, rights, requests);
-    // Each such greeting needs a new connection, which costs the node more than the answer.
+    // Each such greeting needs a new connection, which costs the node more than the reply.
     if admitted.is_err() && is_greeting(origin, request) && view.owned_lease_count(rights.id) > 0 {
         return Ok(());
     }

@@ -162,7 +162,7 @@ pub fn explain_no_leader(cluster: &ClusterState, names: OptionNames) -> String {
     }
 }
 
-/// The answer for a client while this node knows no leader. It contains the known reasons, and whether the client
+/// The reply for a client while this node knows no leader. It contains the known reasons, and whether the client
 /// should try again.
 pub fn no_leader_reply(turn: &TurnContext) -> Reply {
     let cluster = &turn.cluster;

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_api::protobuf::version_of_envelope;
-use raftkv_api::{Answer, Envelope, Leader, Reply};
+use raftkv_api::{Envelope, Leader, Reply, ReplyResult};
 use raftkv_base::{EntryKind, LogIndex, Moment, NodeId, OptionNames, Role, SpaceShortage, Term, Worded};
 use raftkv_health::Problem;
 use raftkv_raft::ReadId;
@@ -228,7 +228,7 @@ impl ClusterState {
         Some(Leader { id, address: self.peers.get(&id)?.address().clone() })
     }
 
-    /// This node, as the leader in answers to clients.
+    /// This node, as the leader in replies to clients.
     pub fn me(&self) -> Leader {
         Leader { id: self.id, address: self.own_address.clone() }
     }
@@ -242,7 +242,7 @@ impl ClusterState {
     }
 
     /// Adds the leader to `result`, because each reply names the leader.
-    pub fn reply(&self, result: Answer) -> Reply {
+    pub fn reply(&self, result: ReplyResult) -> Reply {
         Reply { result, leader: self.leader() }
     }
 

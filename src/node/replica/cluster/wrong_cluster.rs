@@ -8,7 +8,7 @@
 //! |---|---|
 //! | has several members | none |
 //! | has formed alone, has no writes, and has just started | all |
-//! | has formed alone otherwise | `Lists`, `Answers`, `Serves` |
+//! | has formed alone otherwise | `Lists`, `Replies`, `Serves` |
 //! | was restored or recovered, or has shrunk to one node | `Serves` |
 //!
 //! The last row lets old nodes return without harm: they still list this node, but only its own options can name them. The
@@ -62,7 +62,7 @@ pub fn on_other_cluster(turn: &mut TurnContext, other: &OtherCluster, effects: &
         ClusterSign::Dials => {
             has_formed_alone(turn) && has_no_writes(turn) && turn.cluster.uptime(turn.now) < JUST_STARTED
         }
-        ClusterSign::Lists | ClusterSign::Answers => has_formed_alone(turn),
+        ClusterSign::Lists | ClusterSign::Replies => has_formed_alone(turn),
         ClusterSign::Serves => true,
     };
     if is_wrong && !mutant(Guard::WrongClusterWithdraws) {
@@ -101,7 +101,7 @@ fn describe_with_profile(id: NodeId, other: &OtherCluster) -> String {
     let OtherCluster { node, address, cluster, sign } = other;
     let relation = match sign {
         ClusterSign::Dials | ClusterSign::Lists => "has a member at this node's peer URL",
-        ClusterSign::Answers | ClusterSign::Serves => "is in this node's --initial-cluster",
+        ClusterSign::Replies | ClusterSign::Serves => "is in this node's --initial-cluster",
     };
     format!(
         "node {id} is the wrong cluster, and serves no data: it is a cluster of its own, but node {node} at {address} of \
@@ -132,7 +132,7 @@ fn describe(id: NodeId, other: &OtherCluster, names: OptionNames) -> String {
              stop the nodes of that cluster, and restart it",
             names.name(NodeOption::AutoRejoin)
         ),
-        ClusterSign::Answers | ClusterSign::Serves => format!(
+        ClusterSign::Replies | ClusterSign::Serves => format!(
             "node {id} is the wrong cluster, and serves no data: it is a cluster of its own, but its options name node \
              {node} at {address}, which belongs to cluster {cluster}. Choose the cluster with the right data. If it is \
              this one, restart this node without {peer} and {join}. Start all nodes outside that cluster with empty \
@@ -180,7 +180,7 @@ mod tests {
 
     #[test]
     fn a_sign_before_the_first_election_lets_no_write_through() {
-        for given in [ClusterSign::Dials, ClusterSign::Lists, ClusterSign::Answers, ClusterSign::Serves] {
+        for given in [ClusterSign::Dials, ClusterSign::Lists, ClusterSign::Replies, ClusterSign::Serves] {
             let mut rig = alone();
             assert_eq!(wait(&mut rig, PEERS_AWAITED / 2), Role::Follower);
             assert!(rig.ask(put()).net.is_empty(), "the write waits for a leader");

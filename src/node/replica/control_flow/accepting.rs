@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftkv_api::{Answer, Error, Request};
+use raftkv_api::{Error, ReplyResult, Request};
 use raftkv_base::Step;
 
 use crate::control_flow::Replica;
@@ -12,7 +12,7 @@ use crate::effects::{Effects, Recipient};
 use crate::writes::proposal::Proposal;
 
 impl Replica {
-    /// The router has checked that this node may serve the request. The rights of a read are checked later, at its answer.
+    /// The router has checked that this node may serve the request. The rights of a read are checked later, at its reply.
     #[inline(always)]
     pub(super) fn accept(&mut self, recipient: Recipient, request: Request, effects: &mut Effects) {
         match Route::from_request(&request) {
@@ -21,7 +21,7 @@ impl Replica {
             Route::Members(route) => return self.serve_members(recipient, route, &request, effects),
             Route::Write => self.accept_write(recipient, request, effects),
             Route::KeepAlive(id) => match self.accept_keep_alive(recipient, id, &request, effects) {
-                KeepAliveStep::Answered => {}
+                KeepAliveStep::Replied => {}
                 KeepAliveStep::Confirm => self.reads.add_as_leader(recipient, request),
                 KeepAliveStep::Propose => self.accept_write(recipient, request, effects),
             },
@@ -64,7 +64,7 @@ impl Replica {
 
     /// Refuses a write that lacks a right. Without a leader lease, another node may lead already, and may have granted the
     /// right. The refusal then waits until a majority has confirmed that this node still leads.
-    fn refuse_write(&mut self, recipient: Recipient, refusal: Answer, effects: &mut Effects) {
+    fn refuse_write(&mut self, recipient: Recipient, refusal: ReplyResult, effects: &mut Effects) {
         let served = &self.turn.state.shared().served;
         let has_lease = self.turn.now < served.until();
         if has_lease || served.access().is_unauthenticated(recipient.caller()) {

@@ -146,7 +146,7 @@ impl Replica {
             }
             effects.snapshot_wanted =
                 effects.snapshot_wanted.max(self.access.on_rules_changed(&self.turn.state, store.view().access()));
-            // Each waiting poll gets its answer now, so that the watch's next poll is checked against the new rules.
+            // Each waiting poll gets its reply now, so that the watch's next poll is checked against the new rules.
             self.turn.state.shared().watch_index.lock().end_all_waits();
         }
         if let Some(members) = applied.members {
@@ -158,6 +158,6 @@ impl Replica {
         if let Some(level) = applied.level {
             self.turn.cluster.levels_mut().on_applied(level);
         }
-        self.writes.answer_entry(&mut self.turn.cluster, id, applied.results, store.view(), effects);
+        self.writes.reply_to_entry(&mut self.turn.cluster, id, applied.results, store.view(), effects);
     }
 }

@@ -58,11 +58,11 @@ impl Replica {
             FromNet::Unsent { to, id, reply } => self.forwarder.on_unsent(&self.turn.cluster, (to, id), reply, effects),
             FromNet::LinkDown { peer, why } => {
                 self.follow_new_leader(effects);
-                self.forwarder.on_answers_lost(&self.turn, peer, effects);
+                self.forwarder.on_replies_lost(&self.turn, peer, effects);
                 self.turn.cluster.on_link_down(self.turn.now, peer, why, effects);
             }
             FromNet::LinkUp { peer, level, hold, data_bytes_max, instance, is_new } => {
-                self.turn.cluster.raft_mut().note_answers_each_read_index(peer, level >= PIPELINES_LEVEL);
+                self.turn.cluster.raft_mut().note_replies_to_each_read_index(peer, level >= PIPELINES_LEVEL);
                 self.turn.cluster.levels_mut().on_announced(peer, level);
                 self.turn.cluster.levels_mut().set_hold(peer, hold);
                 self.expiry.on_link_up(&self.turn);
@@ -83,9 +83,9 @@ impl Replica {
             }
             FromNet::InboundUp { peer } => {
                 self.turn.cluster.peers_mut().set_connects_back(peer, true);
-                // Answers may have been lost with the peer's previous connection, even if the link to the peer is intact.
+                // Replies may have been lost with the peer's previous connection, even if the link to the peer is intact.
                 self.follow_new_leader(effects);
-                self.forwarder.on_answers_lost(&self.turn, peer, effects);
+                self.forwarder.on_replies_lost(&self.turn, peer, effects);
             }
             FromNet::InboundDown { peer } => self.turn.cluster.on_inbound_down(self.turn.now, peer, effects),
         }
@@ -182,9 +182,9 @@ impl Replica {
         self.snapshots.on_install_progress(&self.turn.cluster, percent)
     }
 
-    /// The background thread has answered a request. Its client may have got another answer already.
-    pub fn on_answered(&mut self, number: u64, result: Result<Outcome, Error>, effects: &mut Effects) {
-        self.node_requests.on_answered(&self.turn.cluster, number, result, effects)
+    /// The background thread has answered a request. Its client may have got another reply already.
+    pub fn on_background_reply(&mut self, number: u64, result: Result<Outcome, Error>, effects: &mut Effects) {
+        self.node_requests.on_background_reply(&self.turn.cluster, number, result, effects)
     }
 
     pub fn on_password_result(&mut self, result: JobResult) {
@@ -229,15 +229,15 @@ impl Replica {
     pub fn on_script_results(&mut self, results: Vec<ScriptResult>, effects: &mut Effects) {
         let (proposals, unconfirmed) = self.scripts.on_results(&self.turn, &mut self.forwarder, results, effects);
         self.proposer.add_script_effects(proposals);
-        for (recipient, answer) in unconfirmed {
-            self.verdicts.add_as_leader(recipient, answer);
+        for (recipient, reply) in unconfirmed {
+            self.verdicts.add_as_leader(recipient, reply);
         }
     }
 
     /// Takes the state of an adopted snapshot, which the background thread has loaded. Raft then delivers the log after
     /// it.
     ///
-    /// The snapshot may include entries whose writes still wait for their answer here. It does not hold their results,
+    /// The snapshot may include entries whose writes still wait for their reply here. It does not hold their results,
     /// so these writes get `outcome_unknown`.
     pub fn on_state_loaded(&mut self, state: LoadedState, effects: &mut Effects) {
         let SnapshotAbout { last: EntryId { index, .. }, digest, .. } = state.about;

@@ -120,7 +120,7 @@ impl Replica {
         describe_missing_peers(&self.turn)
     }
 
-    pub(super) fn answer_with_status(&self, recipient: Recipient, effects: &mut Effects) {
+    pub(super) fn reply_with_status(&self, recipient: Recipient, effects: &mut Effects) {
         let problems = self.find_problems(OptionNames::OF_NODE);
         let status = self.health.status(&self.turn, self.membership.cluster_label(), &problems);
         let status = self.access.redact_status(&self.turn.state, recipient.caller(), status);

@@ -32,7 +32,7 @@ impl Replica {
         let view = self.turn.cluster.raft().view();
         if !self.turn.cluster.raft().is_handing_over() {
             // The hand-over has ended. This node now accepts the forwarded requests that it has held, or refuses them
-            // for good. It routes them in their order, so that the peers get their answers in that order.
+            // for good. It routes them in their order, so that the peers get their replies in that order.
             for HeldForward { recipient, term, request } in self.forwarder.take_held_forwards() {
                 self.on_forwarded(recipient, term, request, effects);
             }

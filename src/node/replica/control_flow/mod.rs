@@ -11,7 +11,7 @@
 //! | `route/` | the route of each kind of request, and the decision which node serves it |
 //! | `router` | carries out the decision where a request goes |
 //! | `accepting` | passes a request that this node serves to its component |
-//! | `serving` | serves the requests whose answers need several components |
+//! | `serving` | serves the requests whose replies need several components |
 //! | `renewing` | answers the keep-alives that need no write |
 //! | `leader_change` | holds requests while the leader changes, and releases them |
 //! | `stopping` | the clean stop |
@@ -88,7 +88,7 @@ use crate::writes::proposer::Proposer;
 #[derive(Debug)]
 pub struct ReplicaConfig {
     /// Its seed must differ between the starts of a node, because the ids of forwarded requests begin at a random
-    /// number. The leader may still answer a request from before the restart, and this answer must not match a request
+    /// number. The leader may still answer a request from before the restart, and this reply must not match a request
     /// of the new process.
     pub raft: raftkv_raft::Config,
     pub cluster_name: String,

@@ -1,6 +1,6 @@
 //! Answers the keep-alives that need no write. `time::keep_alives` decides which ones these are.
 //!
-//! Such an answer comes from this node's state, so the node confirms its lead as for a read. A leader lease does that at once.
+//! Such a reply comes from this node's state, so the node confirms its lead as for a read. A leader lease does that at once.
 //! Without it, the keep-alive waits among the reads for a majority. The verdict and the check of permissions follow the
 //! confirmation, so they include each acknowledged revocation and each acknowledged change of the users.
 //!
@@ -25,7 +25,7 @@ use crate::writes::proposer::batch::{WriteBatch, refused_reply};
 /// The next step of a keep-alive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum KeepAliveStep {
-    Answered,
+    Replied,
     /// A majority must confirm that this node still leads.
     Confirm,
     Propose,
@@ -45,7 +45,7 @@ impl Replica {
             return KeepAliveStep::Propose;
         }
         if self.turn.now < self.turn.state.shared().served.until() || mutant(Guard::KeepAliveConfirmed) {
-            return self.try_answer_keep_alive(recipient, id, request, effects);
+            return self.try_reply_to_keep_alive(recipient, id, request, effects);
         }
         let now_ms = self.turn.advance_time();
         match self.keep_alives.judge(&self.turn, id, now_ms) {
@@ -69,7 +69,7 @@ impl Replica {
         request: &Request,
         effects: &mut Effects,
     ) {
-        if self.try_answer_keep_alive(recipient, id, request, effects) == KeepAliveStep::Propose {
+        if self.try_reply_to_keep_alive(recipient, id, request, effects) == KeepAliveStep::Propose {
             self.propose_keep_alive(recipient, request.clone());
         }
     }
@@ -104,7 +104,7 @@ impl Replica {
     }
 
     /// The lead must be confirmed.
-    fn try_answer_keep_alive(
+    fn try_reply_to_keep_alive(
         &mut self,
         recipient: Recipient,
         id: LeaseId,
@@ -122,13 +122,13 @@ impl Replica {
         } else {
             self.access.enforce(&self.turn.state, recipient, request)
         };
-        let answer = permission.and(lease).map(|lease| {
+        let reply = permission.and(lease).map(|lease| {
             self.keep_alives.renew(lease, now_ms);
             let result = LeaseResult::Kept { ttl: Duration::from_millis(lease.ttl_ms) };
             Outcome::Lease { revision: self.turn.state.revision(), result }
         });
-        effects.reply(recipient, self.turn.cluster.reply(answer));
-        KeepAliveStep::Answered
+        effects.reply(recipient, self.turn.cluster.reply(reply));
+        KeepAliveStep::Replied
     }
 }
 

@@ -71,7 +71,7 @@ impl Replica {
         RoutingFacts { request, recipient, arrival, turn, forwarder, runs_scripts: scripts.are_on() }.decide()
     }
 
-    /// Decides about the request, and carries the decision out. A forwarded or held request gets an answer by `deadline`.
+    /// Decides about the request, and carries the decision out. A forwarded or held request gets a reply by `deadline`.
     pub(super) fn route(
         &mut self,
         arrival: Arrival,
@@ -108,7 +108,7 @@ impl Replica {
         }
     }
 
-    /// The time by which a request of this turn gets an answer.
+    /// The time by which a request of this turn gets a reply.
     pub(super) fn request_deadline(&self) -> Moment {
         self.turn.now + self.request_timeout
     }
@@ -117,15 +117,15 @@ impl Replica {
     /// there first. Otherwise a client's later read could see an older state than its earlier one.
     #[cold]
     fn forward_follower_reads(&mut self, effects: &mut Effects) {
-        // The loops must learn that this node's users are incomplete, before the leader's answer to a read arrives. A loop would
-        // otherwise take that answer as proof that the users are current, and refuse a new token.
+        // The loops must learn that this node's users are incomplete, before the leader's reply to a read arrives. A loop would
+        // otherwise take that reply as proof that the users are current, and refuse a new token.
         self.turn.state.publish_users_state(&self.turn.cluster);
         for (recipient, request) in self.reads.take_follower_reads() {
             self.route(Arrival::AgainInOrder, recipient, request, self.request_deadline(), effects);
         }
     }
 
-    /// Takes another node's answer to a forwarded request, or to a request about that node.
+    /// Takes another node's reply to a forwarded request, or to a request about that node.
     pub(super) fn on_peer_reply(&mut self, (from, id): (NodeId, u64), reply: Reply, effects: &mut Effects) {
         self.turn.cluster.peers_mut().on_heard(self.turn.now, from);
         if reply.result.as_ref().is_err_and(|error| error.code == ErrorCode::NoLeader) {
@@ -133,7 +133,7 @@ impl Replica {
         }
         self.follow_new_leader(effects);
         if self.snapshots.reclaimer().has_asked(from, id) {
-            return self.snapshots.reclaimer().on_leader_answer(&mut self.turn, reply.result, effects);
+            return self.snapshots.reclaimer().on_leader_reply(&mut self.turn, reply.result, effects);
         }
         match self.node_requests.take_question(from, id) {
             Some(recipient) => effects.reply(recipient, self.turn.cluster.reply(reply.result)),

@@ -94,7 +94,7 @@ impl Replica {
         self.pacer.collects_until(self.turn.now).filter(|_| self.proposer.may_collect())
     }
 
-    /// Whether no request waits for an answer.
+    /// Whether no request waits for a reply.
     #[inline]
     pub fn is_idle(&self) -> bool {
         self.proposer.is_idle()

@@ -1,4 +1,4 @@
-//! Serves the requests whose answers need several components: the status, requests about a node or the members, logins
+//! Serves the requests whose replies need several components: the status, requests about a node or the members, logins
 //! and backups. `route::decision` decides when they are served.
 
 use bytes::Bytes;
@@ -19,10 +19,10 @@ use crate::snapshots::freeze::{freeze_for_image, freeze_for_log};
 impl Replica {
     pub(super) fn serve_status(&self, recipient: Recipient, route: StatusRoute, effects: &mut Effects) {
         match route {
-            StatusRoute::Status => self.answer_with_status(recipient, effects),
+            StatusRoute::Status => self.reply_with_status(recipient, effects),
             StatusRoute::Scrub => {
                 effects.scrub |= recipient.origin().is_some();
-                self.answer_with_status(recipient, effects);
+                self.reply_with_status(recipient, effects);
             }
             StatusRoute::Load { after_ms } => {
                 let load = self.turn.state.shared().load_samples.after(after_ms, self.turn.now);
@@ -97,7 +97,7 @@ impl Replica {
             }
             MembersRoute::Transfer { to } if to == Some(self.turn.cluster.id()) => {
                 self.placement.suspend_priorities(&self.turn.cluster);
-                self.answer_with_status(recipient, effects)
+                self.reply_with_status(recipient, effects)
             }
             MembersRoute::Transfer { to } => match choose_successor(&self.turn, to) {
                 Ok(to) => {
@@ -127,11 +127,11 @@ impl Replica {
         let deadline = self.request_deadline();
         match to.or(self.turn.cluster.raft().hands_over_to()) {
             Some(to) => self.transfers.add(recipient, to, deadline),
-            None => self.answer_with_status(recipient, effects),
+            None => self.reply_with_status(recipient, effects),
         }
     }
 
-    /// Serves a read that `PendingReads` can't answer from the state alone. The state includes all writes that the answer
+    /// Serves a read that `PendingReads` can't answer from the state alone. The state includes all writes that the reply
     /// must include, and the caller has the right for the read.
     pub(super) fn serve_confirmed(&mut self, recipient: Recipient, request: &Request, effects: &mut Effects) {
         match Route::from_request(request) {

@@ -1,4 +1,4 @@
-//! The clean stop of a node: first the hand-over, and at last the answers to all requests that still wait.
+//! The clean stop of a node: first the hand-over, and at last the replies to all requests that still wait.
 
 use raftkv_api::ErrorCode;
 use raftkv_base::Moment;

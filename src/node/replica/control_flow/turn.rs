@@ -136,7 +136,7 @@ impl Replica {
     fn tick_leadership(&mut self, effects: &mut Effects) {
         for recipient in self.transfers.tick(&self.turn, effects) {
             self.placement.suspend_priorities(&self.turn.cluster);
-            self.answer_with_status(recipient, effects);
+            self.reply_with_status(recipient, effects);
         }
         if let Some(to) = self.placement.tick(&self.turn, effects) {
             self.hand_over(to, effects);
@@ -211,7 +211,7 @@ impl Replica {
     #[inline(always)]
     fn use_applied_state(&mut self, effects: &mut Effects) {
         self.turn.state.maybe_end_replay(&self.turn.cluster);
-        self.answer_reads(effects);
+        self.reply_to_reads(effects);
         self.access.authenticator().end_turn(&self.turn, &mut self.auditor, effects);
         self.snapshots.freeze_if_owed(&self.turn, effects);
         // An adopted snapshot replaces the state, so the reads, logins and snapshots above must come first.
@@ -239,7 +239,7 @@ impl Replica {
     }
 
     /// Answers the reads that are confirmed, as far as the applied state is new enough for them.
-    fn answer_reads(&mut self, effects: &mut Effects) {
+    fn reply_to_reads(&mut self, effects: &mut Effects) {
         if !effects.raft.reads_ready.is_empty() || !effects.raft.reads_failed.is_empty() {
             self.take_confirmations(effects);
         }
@@ -247,13 +247,13 @@ impl Replica {
             self.verdicts.send_confirmed(&self.turn, effects);
         }
         if self.interleaved_reads.has_unplaced() && self.turn.state.is_settled() {
-            self.interleaved_reads.answer_confirmed(&self.turn, effects);
+            self.interleaved_reads.reply_to_confirmed(&self.turn, effects);
         }
         if !self.reads.has_confirmed() {
             return;
         }
         if self.turn.state.is_settled() {
-            for (recipient, request) in self.reads.answer_confirmed(&mut self.turn, &self.keep_alives, effects) {
+            for (recipient, request) in self.reads.reply_to_confirmed(&mut self.turn, &self.keep_alives, effects) {
                 self.serve_confirmed(recipient, &request, effects);
             }
         } else if !mutant(Guard::KeepAliveBesideLongEntry) {

@@ -6,7 +6,7 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `pending` | the requests that wait for another node's answer |
+//! | `pending` | the requests that wait for another node's reply |
 //! | `queue` | the held requests, and the rules for their order |
 
 pub(crate) mod pending;
@@ -241,7 +241,7 @@ impl Forwarder {
         self.release_due |= may_forward || !expects_leader(turn);
     }
 
-    /// The answer of the node to which this one has forwarded a request.
+    /// The reply of the node to which this one has forwarded a request.
     pub fn on_reply(&mut self, turn: &TurnContext, (from, id): (NodeId, u64), mut reply: Reply, effects: &mut Effects) {
         let Some(forward) = self.pending.take_forward(from, id) else { return };
         let is_read = !forward.is_write || forward.recipient.is_interleaved();
@@ -266,7 +266,7 @@ impl Forwarder {
             self.repeat(turn, forward, effects);
         } else {
             if let Some(origin) = forward.recipient.origin().filter(|_| !forward.is_write && !is_refused) {
-                self.pending.on_read_answered(origin);
+                self.pending.on_read_reply(origin);
             }
             let reply = Reply { leader: reply.leader.or_else(|| turn.cluster.leader()), ..reply };
             effects.reply(forward.recipient, reply);
@@ -281,8 +281,8 @@ impl Forwarder {
         }
     }
 
-    /// The link to or from `peer` broke. Its answers to forwarded requests are lost, so the outcome of a write is unknown.
-    pub fn on_answers_lost(&mut self, turn: &TurnContext, peer: NodeId, effects: &mut Effects) {
+    /// The link to or from `peer` broke. Its replies to forwarded requests are lost, so the outcome of a write is unknown.
+    pub fn on_replies_lost(&mut self, turn: &TurnContext, peer: NodeId, effects: &mut Effects) {
         for forward in self.pending.take_forwards_to(peer) {
             self.on_returned(&forward);
             if forward.is_write || turn.cluster.is_draining() {
@@ -297,7 +297,7 @@ impl Forwarder {
     /// the held requests go on at the end of the turn.
     fn on_returned(&mut self, forward: &PendingForward) -> bool {
         let origin = forward.recipient.origin().filter(|_| forward.is_write && self.held.awaits_old_leader());
-        let is_next = origin.is_none_or(|origin| self.held.on_answered(origin));
+        let is_next = origin.is_none_or(|origin| self.held.on_background_reply(origin));
         if origin.is_some() && !self.held.awaits_old_leader() {
             self.release_held();
         }

@@ -1,4 +1,4 @@
-//! The requests that this node has forwarded, until their answers come.
+//! The requests that this node has forwarded, until their replies come.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +30,7 @@ impl PendingForward {
         !self.is_write && self.recipient.takes_any_node()
     }
 
-    /// Answers the client, because the leader's answer will not come. `why` continues a sentence about the leader.
+    /// Answers the client, because the leader's reply will not come. `why` continues a sentence about the leader.
     pub fn fail(self, why: &str, cluster: &ClusterState, effects: &mut Effects) {
         let reply = if self.recipient.is_interleaved() {
             reply::interleaved_read_failed(
@@ -108,7 +108,7 @@ impl PendingForwards {
 
     /// The read from `origin` is answered. Earlier reads of its connection are not sent again, because they could then show a
     /// later state than this one.
-    pub fn on_read_answered(&mut self, origin: Origin) {
+    pub fn on_read_reply(&mut self, origin: Origin) {
         let first = origin.first_of_connection();
         for (_, id) in self.forwarded_reads.range(first..origin) {
             self.forwards.entry(*id).and_modify(|forward| forward.request = None);
@@ -126,7 +126,7 @@ impl PendingForwards {
     }
 
     /// Removes the reads that were forwarded to another leader than this one. They can safely be repeated. Writes keep
-    /// waiting, because their answer may still come.
+    /// waiting, because their reply may still come.
     pub fn take_reads_not_for(&mut self, leader: (NodeId, Term)) -> Vec<PendingForward> {
         self.take_forwards_if(|forward| !forward.is_write && (forward.to, forward.term) != leader)
     }
@@ -164,8 +164,8 @@ mod tests {
             PendingForward { recipient, to: two, term: Term(1), is_write: false, deadline, request }
         };
         let ids = [1, 2, 3].map(|sequence| waiting.add_forward(forward(sequence)));
-        let answered = waiting.take_forward(two, ids[1]).expect("it was forwarded");
-        waiting.on_read_answered(answered.recipient.origin().expect("a client of this node"));
+        let replied = waiting.take_forward(two, ids[1]).expect("it was forwarded");
+        waiting.on_read_reply(replied.recipient.origin().expect("a client of this node"));
         let others = waiting.take_reads_not_for((two, Term(2)));
         assert_eq!(others.iter().map(|forward| forward.request.is_some()).collect::<Vec<_>>(), [false, true]);
         assert!(waiting.is_empty() && waiting.forwarded_reads.is_empty());

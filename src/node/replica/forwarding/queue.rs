@@ -26,7 +26,7 @@ use raftkv_interthread::events::{Origin, ReplyAddress};
 
 use crate::effects::Recipient;
 
-/// How long later writes of a connection wait for the old leader's answers.
+/// How long later writes of a connection wait for the old leader's replies.
 const OLD_LEADER_WAIT: Duration = Duration::from_millis(500);
 
 /// A request of this node's client.
@@ -34,7 +34,7 @@ const OLD_LEADER_WAIT: Duration = Duration::from_millis(500);
 pub struct HeldRequest {
     pub recipient: Recipient,
     pub request: Request,
-    /// The client gets an answer by then, wherever the request goes.
+    /// The client gets a reply by then, wherever the request goes.
     pub deadline: Moment,
     /// The request does not wait here any longer.
     pub until: Moment,
@@ -144,7 +144,7 @@ impl LeaderlessQueue {
 
     /// Another node has answered the write from `origin`, or never will. Returns whether that holds for all earlier writes of
     /// the connection, too.
-    pub fn on_answered(&mut self, Origin { address, sequence, .. }: Origin) -> bool {
+    pub fn on_background_reply(&mut self, Origin { address, sequence, .. }: Origin) -> bool {
         let Some(writes) = self.at_old_leader.get_mut(&address) else { return true };
         let is_first = writes.first().is_none_or(|first| *first >= sequence);
         writes.remove(&sequence);
@@ -243,9 +243,12 @@ mod tests {
         assert!(!waiting.is_overtaking(client(1, 7), &delete()), "it comes back, and is the first");
         assert!(waiting.is_overtaking(client(1, 9), &delete()) && !waiting.is_overtaking(client(1, 9), &GET));
         assert!(!waiting.is_overtaking(client(2, 9), &delete()));
-        assert!(!waiting.on_answered(origin(1, 8)), "write 7 may still be applied, so write 8 must not be repeated");
+        assert!(
+            !waiting.on_background_reply(origin(1, 8)),
+            "write 7 may still be applied, so write 8 must not be repeated"
+        );
         assert!(waiting.is_overtaking(client(1, 9), &delete()));
-        assert!(waiting.on_answered(origin(1, 7)));
+        assert!(waiting.on_background_reply(origin(1, 7)));
         assert!(!waiting.is_overtaking(client(1, 9), &delete()));
     }
 

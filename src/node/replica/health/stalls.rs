@@ -25,7 +25,7 @@ use crate::context::TurnContext;
 
 /// A shorter wait is no stall. A node whose disk is always slow waits longer: see [`raftkv_raft::Raft::stall_threshold`].
 const STALL_MIN: Duration = Duration::from_secs(5);
-/// The most time that one tick adds to a wait. A process that was paused has not read the answers of its disk and its peers yet.
+/// The most time that one tick adds to a wait. A process that was paused has not read the replies of its disk and its peers yet.
 const TICK_STEP_MAX: Duration = Duration::from_secs(1);
 
 /// How long pending work has stayed at one position.

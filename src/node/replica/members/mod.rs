@@ -253,7 +253,7 @@ impl MembershipManager {
     /// Answers the clients whose change is complete, and takes the next step.
     pub fn tick(&mut self, turn: &mut TurnContext, budget: &DataBudget, effects: &mut Effects) {
         if !self.changes.is_empty() {
-            self.answer_changes(turn, budget, effects);
+            self.reply_to_changes(turn, budget, effects);
         }
         if self.settings.is_some() {
             follow_own_entry(turn);
@@ -275,7 +275,7 @@ impl MembershipManager {
         }
     }
 
-    fn answer_changes(&mut self, turn: &TurnContext, budget: &DataBudget, effects: &mut Effects) {
+    fn reply_to_changes(&mut self, turn: &TurnContext, budget: &DataBudget, effects: &mut Effects) {
         let cluster = &turn.cluster;
         let commit = cluster.raft().view().commit;
         for change in std::mem::take(&mut self.changes) {

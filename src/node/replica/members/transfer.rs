@@ -33,7 +33,7 @@ impl Transfers {
     /// Answers the clients whose transfer has failed. Returns the clients whose transfer has succeeded.
     pub fn tick(&mut self, turn: &TurnContext, effects: &mut Effects) -> Vec<Recipient> {
         match turn.cluster.raft().term_and_leader().1 {
-            None => answer_unknown(
+            None => reply_outcome_unknown(
                 self.pending.extract_if(.., |pending| turn.now >= pending.deadline),
                 "no node leads yet",
                 effects,
@@ -51,11 +51,11 @@ impl Transfers {
     }
 
     pub fn give_up(&mut self, effects: &mut Effects) {
-        answer_unknown(self.pending.drain(..), "this node is stopping", effects);
+        reply_outcome_unknown(self.pending.drain(..), "this node is stopping", effects);
     }
 }
 
-fn answer_unknown(transfers: impl Iterator<Item = PendingTransfer>, why: &str, effects: &mut Effects) {
+fn reply_outcome_unknown(transfers: impl Iterator<Item = PendingTransfer>, why: &str, effects: &mut Effects) {
     for PendingTransfer { recipient, to, .. } in transfers {
         let message = format!("node {to} was told to take over the lead, and {why}; raftkv status shows who leads");
         effects.reply(recipient, Reply::refused(ErrorCode::OutcomeUnknown, message, None));

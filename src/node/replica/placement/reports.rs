@@ -1,6 +1,6 @@
 //! The last fitness report of each peer, and the round trips to the peers.
 //!
-//! A report needs no answer. The next report in the other direction echoes its time, plus the time for which the peer has held
+//! A report needs no reply. The next report in the other direction echoes its time, plus the time for which the peer has held
 //! it, as in RTCP. So the clocks need not agree.
 
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Answers a connection's reads at their places among its writes. Such an *interleaved read* gets no command in the log.
 //!
-//! The connection sends the read between its writes, and waits for no answer. The read must see the earlier writes, and none of the
+//! The connection sends the read between its writes, and waits for no reply. The read must see the earlier writes, and none of the
 //! later ones. So the leader keeps it in one of two states:
 //!
 //! | a read is | until | and then |
@@ -21,7 +21,7 @@ use std::time::Duration;
 use raftkv_api::{Reply, Request};
 use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{EntryId, LogIndex, Moment, Term};
-use raftkv_interthread::reads::{Permit, answer};
+use raftkv_interthread::reads::{Permit, reply};
 use raftkv_kv::View;
 use raftkv_kv::apply::ReadsBetweenCommands;
 use raftkv_raft::ReadId;
@@ -45,12 +45,12 @@ struct InterleavedRead {
 }
 
 impl InterleavedRead {
-    fn answer(self, cluster: &ClusterState, view: View<'_>, effects: &mut Effects) {
+    fn reply(self, cluster: &ClusterState, view: View<'_>, effects: &mut Effects) {
         let reply = match Permit::new(view, self.recipient.caller(), &self.request) {
             _ if cluster.raft().diverged().is_some() => {
                 reply::interleaved_read_failed("the leader's state differs from the majority's", cluster.leader())
             }
-            Ok(permit) => answer(&permit, cluster.leader()),
+            Ok(permit) => reply(&permit, cluster.leader()),
             Err(refusal) => Reply { result: Err(refusal), leader: cluster.leader() },
         };
         effects.reply(self.recipient, reply);
@@ -156,12 +156,12 @@ impl InterleavedReads {
     }
 
     /// Answers the unplaced reads whose round is complete. The state must be settled.
-    pub fn answer_confirmed(&mut self, turn: &TurnContext, effects: &mut Effects) {
+    pub fn reply_to_confirmed(&mut self, turn: &TurnContext, effects: &mut Effects) {
         let is_complete = |round: &Round| round.is_confirmed && round.index <= turn.state.applied();
         let Some(last) = take_first(&mut self.rounds, is_complete).last() else { return };
         let store = turn.state.store();
         for read in take_first(&mut self.unplaced, |read| read.number < last.end) {
-            read.answer(&turn.cluster, store.view(), effects);
+            read.reply(&turn.cluster, store.view(), effects);
         }
     }
 
@@ -233,8 +233,8 @@ impl ReadsBetweenCommands for ReadsInEntry<'_> {
         ((next.read.term, next.index) == (self.entry.term, self.entry.index)).then_some(next.position)
     }
 
-    fn answer_next(&mut self, view: View<'_>) {
-        self.placed.pop_front().expect("the store has asked for its position").read.answer(
+    fn reply_to_next(&mut self, view: View<'_>) {
+        self.placed.pop_front().expect("the store has asked for its position").read.reply(
             self.cluster,
             view,
             self.effects,

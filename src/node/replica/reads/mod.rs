@@ -9,15 +9,15 @@
 //! | file | content |
 //! |---|---|
 //! | `queue` | the wait for the read index, and for the applied state |
-//! | `answering` | the answer to a confirmed read |
+//! | `replying` | the reply to a confirmed read |
 //! | `interleaved` | the reads that keep their places among a connection's writes |
 //! | `pacing` | spaces the confirmations under a CPU quota |
-//! | `verdicts` | other answers that need the same confirmation |
+//! | `verdicts` | other replies that need the same confirmation |
 
-mod answering;
 pub(crate) mod interleaved;
 pub(crate) mod pacing;
 mod queue;
+mod replying;
 pub(crate) mod verdicts;
 
 use std::time::Duration;
@@ -28,10 +28,10 @@ use raftkv_base::{LeaseId, LogIndex, Moment, Term};
 use raftkv_interthread::reads::Permit;
 use raftkv_raft::{Outputs, ReadId};
 
-use self::answering::ReadClock;
 use self::pacing::RoundPacer;
 pub use self::queue::ConfirmedBy;
 use self::queue::{Batch, ConfirmationQueue};
+use self::replying::ReadClock;
 use crate::cluster::availability::why_term_uncommitted;
 use crate::context::TurnContext;
 use crate::control_flow::route::Route;
@@ -159,16 +159,16 @@ impl PendingReads {
 
     /// Answers the confirmed reads whose index is applied, after the check of their rights. Returns the permitted
     /// logins, backups and keep-alives, which other components must answer. A read of a TTL advances the cluster time.
-    pub fn answer_confirmed(
+    pub fn reply_to_confirmed(
         &mut self,
         turn: &mut TurnContext,
         keep_alives: &KeepAlives,
         effects: &mut Effects,
     ) -> Vec<(Recipient, Request)> {
         let readable = self.queue.take_readable(turn);
-        let mut unanswered = Vec::new();
+        let mut waiting = Vec::new();
         if readable.is_empty() {
-            return unanswered;
+            return waiting;
         }
         let leader = turn.cluster.leader();
         let has_diverged = turn.cluster.raft().diverged().is_some();
@@ -178,14 +178,14 @@ impl PendingReads {
             let reply = match Permit::new(store.view(), recipient.caller(), &request) {
                 _ if has_diverged => Some(reply::read_of_wrong_state(turn.cluster.id(), leader.clone())),
                 Err(refusal) => Some(Reply { result: Err(refusal), leader: leader.clone() }),
-                Ok(permit) => answering::read(&turn.cluster, &turn.state, &mut clock, &permit, leader.clone()),
+                Ok(permit) => replying::read(&turn.cluster, &turn.state, &mut clock, &permit, leader.clone()),
             };
             match reply {
                 Some(reply) => effects.reply(recipient, reply),
-                None => unanswered.push((recipient, request)),
+                None => waiting.push((recipient, request)),
             }
         }
-        unanswered
+        waiting
     }
 
     /// Removes the keep-alives for which a majority has confirmed the lead, whether or not their index is applied.

@@ -1,12 +1,12 @@
-//! Holds back *verdicts*: answers that this node has computed from its own state, without a log entry.
+//! Holds back *verdicts*: replies that this node has computed from its own state, without a log entry.
 //!
-//! The refusal of a write that lacks a right is a verdict, and so is the answer of a script that has only read. A verdict is right
+//! The refusal of a write that lacks a right is a verdict, and so is the reply of a script that has only read. A verdict is right
 //! only if the state was current. So it waits for the same confirmation as a read. Without that confirmation, the client learns
 //! that nothing was done, and sends its request again.
 
 use std::time::Duration;
 
-use raftkv_api::{Answer, Error};
+use raftkv_api::{Error, ReplyResult};
 use raftkv_base::{LogIndex, Moment};
 use raftkv_raft::{Outputs, ReadId};
 
@@ -19,8 +19,8 @@ use crate::reply;
 #[derive(Debug)]
 pub struct PendingVerdicts {
     /// The verdicts that this node has reached in this turn as the leader.
-    admitted: Vec<(Recipient, Answer)>,
-    queue: ConfirmationQueue<Answer>,
+    admitted: Vec<(Recipient, ReplyResult)>,
+    queue: ConfirmationQueue<ReplyResult>,
 }
 
 impl PendingVerdicts {
@@ -32,9 +32,9 @@ impl PendingVerdicts {
         self.admitted.is_empty() && self.queue.is_empty()
     }
 
-    /// Sends `answer` after a majority has confirmed that this node still leads.
-    pub fn add_as_leader(&mut self, recipient: Recipient, answer: Answer) {
-        self.admitted.push((recipient, answer));
+    /// Sends `reply` after a majority has confirmed that this node still leads.
+    pub fn add_as_leader(&mut self, recipient: Recipient, reply: ReplyResult) {
+        self.admitted.push((recipient, reply));
     }
 
     /// Sends `refusal` after this node has applied the leader's read index.
@@ -71,8 +71,8 @@ impl PendingVerdicts {
     }
 
     pub fn send_confirmed(&mut self, turn: &TurnContext, effects: &mut Effects) {
-        for (recipient, answer) in self.queue.take_readable(turn).into_iter().flat_map(|batch| batch.items) {
-            effects.reply(recipient, turn.cluster.reply(answer));
+        for (recipient, reply) in self.queue.take_readable(turn).into_iter().flat_map(|batch| batch.items) {
+            effects.reply(recipient, turn.cluster.reply(reply));
         }
     }
 

@@ -15,7 +15,7 @@
 //!
 //! A *pipeline* of one connection's scripts counts as one script in this table, and its first script decides its state. The routines of the
 //! later scripts follow in the same entry, and each holds only if the previous one has. So no script takes effect before an earlier one
-//! that must run again. The answer has only the results of the scripts that have held, and the connection sends the others again.
+//! that must run again. The reply has only the results of the scripts that have held, and the connection sends the others again.
 //!
 //! Plain writes to a script's keys could make it fail for ever. So after its second failure, the leader begins a *write
 //! pause*: it holds all writes, applies its log, runs the failed scripts, and proposes their effects first. The writes
@@ -29,7 +29,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_api::redis::{ScriptCall, ScriptForm};
-use raftkv_api::{Answer, CapacityLimit, Error, ErrorCode, Outcome, Request};
+use raftkv_api::{CapacityLimit, Error, ErrorCode, Outcome, ReplyResult, Request};
 use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{LogIndex, Moment, lowered};
 use raftkv_interthread::SharedState;
@@ -64,7 +64,7 @@ const WRITE_PAUSE_FOR_RUN: Duration = Duration::from_millis(50);
 struct ProposedScript {
     script: OpenScript,
     /// One for each proposed routine.
-    answers: Vec<Bytes>,
+    replies: Vec<Bytes>,
     effects_bytes: usize,
 }
 
@@ -138,14 +138,14 @@ impl Scripts {
         });
     }
 
-    /// The worker has run the first scripts of its job. Returns their effects, and the answers that need a confirmed lead.
+    /// The worker has run the first scripts of its job. Returns their effects, and the replies that need a confirmed lead.
     pub fn on_results(
         &mut self,
         turn: &TurnContext,
         forwarder: &mut Forwarder,
         results: Vec<ScriptResult>,
         effects: &mut Effects,
-    ) -> (Vec<Proposal>, Vec<(Recipient, Answer)>) {
+    ) -> (Vec<Proposal>, Vec<(Recipient, ReplyResult)>) {
         let mut running = std::mem::take(&mut self.running);
         self.queue
             .put_back(running.drain(results.len().min(running.len())..).map(|(_, unrun)| unrun), turn.state.shared());
@@ -159,21 +159,21 @@ impl Scripts {
                     self.has_void_effects = true;
                     return_script(turn, forwarder, script, effects);
                 }
-                ScriptOutcome::Failed(error) => answer_script(&turn.cluster, &script, [Err(error)], effects),
+                ScriptOutcome::Failed(error) => reply_to_script(&turn.cluster, &script, [Err(error)], effects),
                 ScriptOutcome::Outdated => self.retry(script),
-                ScriptOutcome::Read(answers)
+                ScriptOutcome::Read(replies)
                     if turn.now < turn.state.shared().served.until() || mutant(Guard::ScriptReadConfirmed) =>
                 {
-                    answer_script(&turn.cluster, &script, results_of(answers), effects)
+                    reply_to_script(&turn.cluster, &script, results_of(replies), effects)
                 }
-                ScriptOutcome::Read(answers) => {
-                    unconfirmed.push((script.recipient, join_results(&script, results_of(answers))))
+                ScriptOutcome::Read(replies) => {
+                    unconfirmed.push((script.recipient, join_results(&script, results_of(replies))))
                 }
-                ScriptOutcome::Effects(routines, answers) => {
+                ScriptOutcome::Effects(routines, replies) => {
                     // The effects are an ordinary write, so each rule for writes holds for them.
                     let recipient = Recipient::Script { number, caller: script.recipient.caller() };
                     proposals.push(Proposal::from_scripts(script.term, recipient, routines));
-                    self.proposed.insert(number, ProposedScript { script, answers, effects_bytes });
+                    self.proposed.insert(number, ProposedScript { script, replies, effects_bytes });
                     self.proposed_bytes += effects_bytes;
                 }
             }
@@ -200,17 +200,17 @@ impl Scripts {
     /// Takes the results of proposed scripts out of `effects`.
     fn take_outcomes(&mut self, turn: &TurnContext, forwarder: &mut Forwarder, effects: &mut Effects) {
         for (number, outcome) in std::mem::take(&mut effects.script_outcomes) {
-            let Some(ProposedScript { mut script, mut answers, effects_bytes }) = self.proposed.remove(&number) else {
+            let Some(ProposedScript { mut script, mut replies, effects_bytes }) = self.proposed.remove(&number) else {
                 continue;
             };
             self.proposed_bytes -= effects_bytes;
             let held = count_held(&outcome);
-            self.has_void_effects |= held.as_ref().map_or(true, |held| *held < answers.len());
+            self.has_void_effects |= held.as_ref().map_or(true, |held| *held < replies.len());
             match held {
                 Ok(0) => self.retry(script),
                 Ok(held) => {
-                    answers.truncate(held);
-                    answer_script(&turn.cluster, &script, results_of(answers), effects);
+                    replies.truncate(held);
+                    reply_to_script(&turn.cluster, &script, results_of(replies), effects);
                 }
                 Err(error) if error.code == ErrorCode::NoLeader => return_script(turn, forwarder, script, effects),
                 #[cfg(feature = "mutants")]
@@ -218,14 +218,14 @@ impl Scripts {
                     self.queue.push_retry(OpenScript { deadline: turn.now + self.request_timeout, ..script })
                 }
                 Err(error) if error.code == ErrorCode::OutcomeUnknown => {
-                    answer_script(&turn.cluster, &script, vec![Err(error); answers.len()], effects)
+                    reply_to_script(&turn.cluster, &script, vec![Err(error); replies.len()], effects)
                 }
-                Err(_) if answers.len() > 1 && outcome.is_err() => {
+                Err(_) if replies.len() > 1 && outcome.is_err() => {
                     // A limit has refused the whole pipeline, but the first script alone may pass, for example a delete on a full disk.
                     Arc::make_mut(&mut script.call).commands.truncate(1);
                     self.queue.push_retry(script);
                 }
-                Err(error) => answer_script(&turn.cluster, &script, [Err(error)], effects),
+                Err(error) => reply_to_script(&turn.cluster, &script, [Err(error)], effects),
             }
         }
     }
@@ -326,21 +326,22 @@ fn return_script(turn: &TurnContext, forwarder: &mut Forwarder, script: OpenScri
 }
 
 /// How many of the first routines have held their conditions. The error has refused the first routine, or all of them.
-fn count_held(outcome: &Answer) -> Result<usize, Error> {
+fn count_held(outcome: &ReplyResult) -> Result<usize, Error> {
     let Outcome::WriteGroup(results) = outcome.as_ref().map_err(Error::clone)? else {
         unreachable!("see `WriteKind::Scripts`")
     };
     results[0].as_ref().map_err(Error::clone)?;
-    let has_held = |result: &&Answer| matches!(result, Ok(Outcome::Routine(routine)) if routine.returned.has_held());
+    let has_held =
+        |result: &&ReplyResult| matches!(result, Ok(Outcome::Routine(routine)) if routine.returned.has_held());
     Ok(results.iter().take_while(has_held).count())
 }
 
-fn results_of(answers: Vec<Bytes>) -> impl Iterator<Item = Answer> {
-    answers.into_iter().map(|answer| Ok(Outcome::Script(answer)))
+fn results_of(replies: Vec<Bytes>) -> impl Iterator<Item = ReplyResult> {
+    replies.into_iter().map(|reply| Ok(Outcome::Script(reply)))
 }
 
-/// The answer to a call, from the results of its first scripts.
-fn join_results(script: &OpenScript, results: impl IntoIterator<Item = Answer>) -> Answer {
+/// The reply to a call, from the results of its first scripts.
+fn join_results(script: &OpenScript, results: impl IntoIterator<Item = ReplyResult>) -> ReplyResult {
     let mut results = results.into_iter();
     if script.call.form == ScriptForm::Pipeline {
         Ok(Outcome::WriteGroup(results.collect()))
@@ -349,10 +350,10 @@ fn join_results(script: &OpenScript, results: impl IntoIterator<Item = Answer>) 
     }
 }
 
-fn answer_script(
+fn reply_to_script(
     cluster: &ClusterState,
     script: &OpenScript,
-    results: impl IntoIterator<Item = Answer>,
+    results: impl IntoIterator<Item = ReplyResult>,
     effects: &mut Effects,
 ) {
     effects.reply(script.recipient, cluster.reply(join_results(script, results)));

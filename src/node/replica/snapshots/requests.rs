@@ -4,7 +4,7 @@
 //! |---|---|
 //! | a request waits until this node has applied the entry that the snapshot must include | this file |
 //! | the background thread checks such a snapshot if it has one, or asks for a frozen state | `snapshotting/mod.rs` |
-//! | it reports the intact and durable snapshot, and all requests that it satisfies get their answer | this file |
+//! | it reports the intact and durable snapshot, and all requests that it satisfies get their reply | this file |
 //!
 //! A large snapshot takes longer than a request may wait. The client then gets `timeout`, and sends the request again. So
 //! a client that gives up leaves nothing behind for longer than that time.

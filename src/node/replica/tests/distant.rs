@@ -22,16 +22,16 @@ const ROUND_TRIPS_MS: [u64; 5] = [0, 150, 300, 600, 975];
 struct Peer {
     directory: InstanceId,
     round_trip: Duration,
-    /// The further delay of its answers to appends.
+    /// The further delay of its replies to appends.
     backlog: Duration,
     applied: LogIndex,
 }
 
-/// A leader, and the answers that are on their way to it.
+/// A leader, and the replies that are on their way to it.
 struct Network {
     rig: Rig,
     peers: BTreeMap<NodeId, Peer>,
-    answers: BTreeMap<Moment, VecDeque<Message>>,
+    replies: BTreeMap<Moment, VecDeque<Message>>,
     digests: BTreeMap<LogIndex, u64>,
 }
 
@@ -50,7 +50,7 @@ impl Network {
             );
         }
         peers.insert(node(far), Peer { directory: NEW, round_trip, backlog, applied: LogIndex::ZERO });
-        Network { rig, peers, answers: BTreeMap::new(), digests: BTreeMap::new() }
+        Network { rig, peers, replies: BTreeMap::new(), digests: BTreeMap::new() }
     }
 
     /// Lets the peers answer the leader's messages.
@@ -74,8 +74,8 @@ impl Network {
                 }
                 _ => continue,
             };
-            let answer = Message { from: to, to: node(1), instance: peer.directory, term: Term(2), body };
-            self.answers.entry(self.rig.now + delay).or_default().push_back(answer);
+            let reply = Message { from: to, to: node(1), instance: peer.directory, term: Term(2), body };
+            self.replies.entry(self.rig.now + delay).or_default().push_back(reply);
         }
     }
 
@@ -87,7 +87,7 @@ impl Network {
             for effects in [self.rig.ask(put()), self.rig.tick()] {
                 self.carry(effects);
             }
-            while let Some(due) = self.answers.first_entry().filter(|due| *due.key() <= self.rig.now) {
+            while let Some(due) = self.replies.first_entry().filter(|due| *due.key() <= self.rig.now) {
                 for message in due.remove() {
                     let effects = self.rig.on_net(FromNet::Raft { message });
                     self.carry(effects);

@@ -1,4 +1,4 @@
-//! Writes that a follower has forwarded to a leader that leads no more, or whose answers are lost.
+//! Writes that a follower has forwarded to a leader that leads no more, or whose replies are lost.
 
 use std::time::Duration;
 
@@ -16,8 +16,8 @@ fn hear_leader_3(rig: &mut Rig) -> Effects {
     rig.receive(3, 3, Body::Heartbeat { commit: LogIndex::ZERO, round: 0, check: Check::default(), promise_ms: 0 })
 }
 
-/// The error codes of the answers to clients. `None` stands for a success.
-fn answers(effects: &Effects) -> Vec<Option<ErrorCode>> {
+/// The error codes of the replies to clients. `None` stands for a success.
+fn replies(effects: &Effects) -> Vec<Option<ErrorCode>> {
     let code = |event: &ToNet| match event {
         ToNet::Reply { reply, .. } => Some(reply.result.as_ref().err().map(|error| error.code)),
         _ => None,
@@ -38,7 +38,7 @@ fn with_forwarded_write(silence: Duration) -> (Rig, u64) {
 fn a_write_with_a_frozen_leader_is_answered_when_the_next_leader_is_known_and_is_not_sent_again() {
     let (mut rig, _) = with_forwarded_write(Duration::from_millis(200));
     let effects = hear_leader_3(&mut rig);
-    assert_eq!(answers(&effects), [Some(ErrorCode::OutcomeUnknown)]);
+    assert_eq!(replies(&effects), [Some(ErrorCode::OutcomeUnknown)]);
     assert!(!effects.net.iter().any(|event| matches!(event, ToNet::Forward { .. })), "{effects:?}");
     forwarded(&rig.ask(put()));
 }
@@ -46,9 +46,9 @@ fn a_write_with_a_frozen_leader_is_answered_when_the_next_leader_is_known_and_is
 #[test]
 fn a_leader_that_hands_over_still_answers_its_writes() {
     let (mut rig, id) = with_forwarded_write(Duration::from_millis(20));
-    assert_eq!(answers(&hear_leader_3(&mut rig)), []);
+    assert_eq!(replies(&hear_leader_3(&mut rig)), []);
     let reply = Reply { result: Ok(Outcome::Put { revision: Revision(1) }), leader: None };
-    assert_eq!(answers(&rig.on_net(FromNet::ForwardReply { from: node(2), id, reply })), [None]);
+    assert_eq!(replies(&rig.on_net(FromNet::ForwardReply { from: node(2), id, reply })), [None]);
 }
 
 #[test]
@@ -56,12 +56,12 @@ fn a_write_with_a_leader_that_freezes_after_its_hand_over_waits_only_for_a_secon
     let (mut rig, _) = with_forwarded_write(Duration::from_millis(20));
     hear_leader_3(&mut rig);
     rig.now = rig.now + LEADER_AWAITED_MAX;
-    assert_eq!(answers(&rig.tick()), [Some(ErrorCode::OutcomeUnknown)]);
+    assert_eq!(replies(&rig.tick()), [Some(ErrorCode::OutcomeUnknown)]);
 }
 
 #[test]
-fn a_write_is_answered_at_once_when_the_leader_has_replaced_the_link_for_its_answers() {
+fn a_write_is_answered_at_once_when_the_leader_has_replaced_the_link_for_its_replies() {
     let (mut rig, _) = with_forwarded_write(Duration::from_millis(20));
-    assert_eq!(answers(&rig.on_net(FromNet::InboundUp { peer: node(3) })), []);
-    assert_eq!(answers(&rig.on_net(FromNet::InboundUp { peer: node(2) })), [Some(ErrorCode::OutcomeUnknown)]);
+    assert_eq!(replies(&rig.on_net(FromNet::InboundUp { peer: node(3) })), []);
+    assert_eq!(replies(&rig.on_net(FromNet::InboundUp { peer: node(2) })), [Some(ErrorCode::OutcomeUnknown)]);
 }

@@ -43,19 +43,19 @@ fn an_image_of_a_follower_includes_all_writes_that_the_leader_has_acknowledged()
     let applied = rig.append(2, 2, (4, 2), vec![noop(5, 2)], 5);
     let (number, last) = begun(&applied).expect("the state is new enough");
     assert_eq!(last, LogIndex(5));
-    let answer = || {
+    let result = || {
         Ok(Outcome::ImageChunk(Box::new({
             let mut chunk = ImageChunk::default();
             chunk.data = "chunk".into();
             chunk
         })))
     };
-    let answered = rig.turn(|replica, effects| replica.on_answered(number, answer(), effects));
+    let replied = rig.turn(|replica, effects| replica.on_background_reply(number, result(), effects));
     assert_eq!(
-        replies(&answered).iter().map(|(sequence, reply)| (*sequence, code(reply))).collect::<Vec<_>>(),
+        replies(&replied).iter().map(|(sequence, reply)| (*sequence, code(reply))).collect::<Vec<_>>(),
         [(1, None)]
     );
-    let again = rig.turn(|replica, effects| replica.on_answered(number, answer(), effects));
+    let again = rig.turn(|replica, effects| replica.on_background_reply(number, result(), effects));
     assert!(replies(&again).is_empty());
 }
 
@@ -112,11 +112,11 @@ fn a_request_that_the_background_thread_does_not_answer_expires() {
         rig.now = rig.now + Duration::from_secs(5);
         assert_eq!(refusal(&rig.tick()).0, ErrorCode::Timeout);
         let late = Ok(Outcome::Report(Box::default()));
-        assert!(replies(&rig.turn(|replica, effects| replica.on_answered(number, late, effects))).is_empty());
+        assert!(replies(&rig.turn(|replica, effects| replica.on_background_reply(number, late, effects))).is_empty());
     }
 }
 
-/// The answer would be about the wrong node. `Request::Storage` is no such request: a member asks it for its page.
+/// The reply would be about the wrong node. `Request::Storage` is no such request: a member asks it for its page.
 #[test]
 fn requests_about_a_node_itself_are_not_answered_for_another_node() {
     let mut rig = following();

@@ -35,8 +35,8 @@ fn forward(rig: &mut Rig, first: u64, steps: &[Step]) -> Effects {
     })
 }
 
-/// The answers in their order, such as `3 b`: the request's number, and the value that it has read, `put`, or its error.
-fn answers(effects: &Effects) -> Vec<String> {
+/// The replies in their order, such as `3 b`: the request's number, and the value that it has read, `put`, or its error.
+fn replies(effects: &Effects) -> Vec<String> {
     let shown = |event: &ToNet| {
         let (ToNet::Reply { origin: Origin { sequence: number, .. }, reply, .. }
         | ToNet::ForwardReply { id: number, reply, .. }) = event
@@ -54,10 +54,10 @@ fn answers(effects: &Effects) -> Vec<String> {
     effects.net.iter().filter_map(shown).collect()
 }
 
-fn sorted_answers(effects: &Effects) -> Vec<String> {
-    let mut answers = answers(effects);
-    answers.sort();
-    answers
+fn sorted_replies(effects: &Effects) -> Vec<String> {
+    let mut replies = replies(effects);
+    replies.sort();
+    replies
 }
 
 /// Nodes 2 and 3 answer the round that `effects` has opened.
@@ -77,8 +77,8 @@ fn each_read_sees_the_writes_before_it_and_all_share_one_entry() {
         let mut rig = leader();
         let before = rig.replica.view().last;
         let sent = deliver(&mut rig, 1, &[Some("a"), GET, GET, Some("b"), GET, Some("c")]);
-        assert_eq!((answers(&sent), opened_round(&sent), rig.replica.view().last), (vec![], None, before.next()));
-        assert_eq!(sorted_answers(&commit(&mut rig)), ["1 put", "2 a", "3 a", "4 put", "5 b", "6 put"]);
+        assert_eq!((replies(&sent), opened_round(&sent), rig.replica.view().last), (vec![], None, before.next()));
+        assert_eq!(sorted_replies(&commit(&mut rig)), ["1 put", "2 a", "3 a", "4 put", "5 b", "6 put"]);
         assert!(rig.replica.is_idle());
     }
 }
@@ -87,8 +87,8 @@ fn each_read_sees_the_writes_before_it_and_all_share_one_entry() {
 fn a_confirmed_read_still_waits_for_the_earlier_writes() {
     let mut rig = leader();
     let sent = send(&mut rig, 1, &[Some("a"), GET]);
-    assert_eq!(answers(&confirm_lead(&mut rig, &sent)), [""; 0]);
-    assert_eq!(answers(&commit(&mut rig)), ["1 put", "2 a"]);
+    assert_eq!(replies(&confirm_lead(&mut rig, &sent)), [""; 0]);
+    assert_eq!(replies(&commit(&mut rig)), ["1 put", "2 a"]);
 }
 
 #[test]
@@ -96,8 +96,8 @@ fn a_write_of_a_later_turn_is_hidden_from_a_read_that_waits_for_its_round() {
     let mut rig = leader();
     let sent = send(&mut rig, 1, &[Some("a"), GET]);
     send(&mut rig, 3, &[Some("b")]);
-    assert_eq!(answers(&commit(&mut rig)), ["1 put", "2 a", "3 put"]);
-    assert_eq!(answers(&confirm_lead(&mut rig, &sent)), [""; 0]);
+    assert_eq!(replies(&commit(&mut rig)), ["1 put", "2 a", "3 put"]);
+    assert_eq!(replies(&confirm_lead(&mut rig, &sent)), [""; 0]);
 }
 
 #[test]
@@ -107,8 +107,8 @@ fn a_read_between_writes_that_a_full_disk_refuses_is_answered_after_a_round() {
     commit(&mut rig);
     rig.on_disk(DiskEvent::Space(Space::Exhausted));
     let sent = send(&mut rig, 2, &[Some("b"), GET, Some("c")]);
-    assert_eq!(answers(&sent), ["2 no_space", "4 no_space"]);
-    assert_eq!(answers(&confirm_lead(&mut rig, &sent)), ["3 a"]);
+    assert_eq!(replies(&sent), ["2 no_space", "4 no_space"]);
+    assert_eq!(replies(&confirm_lead(&mut rig, &sent)), ["3 a"]);
 }
 
 #[test]
@@ -116,17 +116,17 @@ fn a_read_whose_entry_is_not_committed_in_time_gets_busy_and_never_an_unknown_ou
     let mut rig = leader();
     send(&mut rig, 1, &[Some("a"), GET, Some("b")]);
     let stopped = rig.turn(|replica, effects| replica.give_up(effects));
-    assert_eq!(sorted_answers(&stopped), ["1 outcome_unknown", "2 busy", "3 outcome_unknown"]);
+    assert_eq!(sorted_replies(&stopped), ["1 outcome_unknown", "2 busy", "3 outcome_unknown"]);
 }
 
-/// The peer repeats a request only after the answers to all earlier ones.
+/// The peer repeats a request only after the replies to all earlier ones.
 #[test]
 fn a_replaced_entry_returns_its_reads_and_writes_in_their_order() {
     let mut rig = leader();
     let last = rig.replica.view().last.0;
     forward(&mut rig, 1, &[Some("a"), GET, Some("b"), GET, Some("c")]);
-    assert_eq!(answers(&rig.append(3, 3, (last, 2), vec![noop(last + 1, 3)], last)), [""; 0], "nothing is certain yet");
-    let refused = answers(&rig.append(3, 3, (last + 1, 3), Vec::new(), last + 1));
+    assert_eq!(replies(&rig.append(3, 3, (last, 2), vec![noop(last + 1, 3)], last)), [""; 0], "nothing is certain yet");
+    let refused = replies(&rig.append(3, 3, (last + 1, 3), Vec::new(), last + 1));
     assert_eq!(refused, [1, 2, 3, 4, 5].map(|id| format!("{id} no_leader")));
 }
 
@@ -136,17 +136,17 @@ fn a_former_leader_answers_the_reads_of_an_entry_that_its_successor_commits() {
     send(&mut rig, 1, &[Some("a"), GET, Some("b")]);
     let last = rig.replica.view().last.0;
     let committed = rig.append(3, 3, (last, 2), vec![noop(last + 1, 3)], last + 1);
-    assert_eq!(sorted_answers(&committed), ["1 put", "2 a", "3 put"]);
+    assert_eq!(sorted_replies(&committed), ["1 put", "2 a", "3 put"]);
 }
 
 #[test]
 fn a_leader_that_hands_over_returns_an_unplaced_read_only_after_the_hand_over() {
     let mut rig = leader();
     forward(&mut rig, 1, &[Some("a"), GET]);
-    assert_eq!(answers(&rig.turn(|replica, effects| replica.stop(effects))), [""; 0]);
-    assert_eq!(answers(&commit(&mut rig)), ["1 put"]);
+    assert_eq!(replies(&rig.turn(|replica, effects| replica.stop(effects))), [""; 0]);
+    assert_eq!(replies(&commit(&mut rig)), ["1 put"]);
     let last = rig.replica.view().last.0;
-    assert_eq!(answers(&rig.append(3, 3, (last, 2), Vec::new(), last)), ["2 shutting_down"]);
+    assert_eq!(replies(&rig.append(3, 3, (last, 2), Vec::new(), last)), ["2 shutting_down"]);
 }
 
 /// The ids of the forwarded requests, each with whether it is an interleaved read.
@@ -163,7 +163,7 @@ fn a_follower_does_not_repeat_a_read_whose_later_writes_may_have_taken_effect() 
     let mut rig = following();
     send(&mut rig, 1, &[Some("a"), GET, Some("b")]);
     let lost = rig.on_net(FromNet::InboundUp { peer: node(2) });
-    assert_eq!(answers(&lost), ["1 outcome_unknown", "2 busy", "3 outcome_unknown"]);
+    assert_eq!(replies(&lost), ["1 outcome_unknown", "2 busy", "3 outcome_unknown"]);
     assert_eq!(forwards(&rig.tick()), []);
 }
 

@@ -22,7 +22,7 @@ const END: Request = Request::Lease(LeaseCommand::End(LEASE));
 const STEP_MS: u64 = HEARTBEAT_INTERVAL.as_millis() as u64;
 const OK: [Option<ErrorCode>; 1] = [None];
 const EXPIRED: [Option<ErrorCode>; 1] = [Some(ErrorCode::LeaseExpired)];
-const NO_ANSWER: [Option<ErrorCode>; 0] = [];
+const NO_REPLY: [Option<ErrorCode>; 0] = [];
 
 fn grant(ttl_ms: u64) -> Request {
     Instruction::Grant { id: LEASE, ttl_ms }.into()
@@ -41,12 +41,12 @@ fn commit_all(rig: &mut Rig) -> Effects {
 }
 
 fn write(rig: &mut Rig, write: Request) {
-    assert_eq!(codes(&rig.ask(write)), NO_ANSWER, "it needs the log");
+    assert_eq!(codes(&rig.ask(write)), NO_REPLY, "it needs the log");
     assert_eq!(codes(&commit_all(rig)), OK);
 }
 
 /// The majority answers the heartbeats in `sent`, with promises.
-fn answer_heartbeats(rig: &mut Rig, sent: &Effects) -> Effects {
+fn reply_to_heartbeats(rig: &mut Rig, sent: &Effects) -> Effects {
     let round = |event: &ToNet| match event {
         ToNet::Send { message: Message { body: Body::Heartbeat { round, .. }, .. } } => Some(*round),
         _ => None,
@@ -61,7 +61,7 @@ fn pass_stalled(rig: &mut Rig, ms: u64) {
     for _ in 0..ms / STEP_MS {
         rig.now = rig.now + HEARTBEAT_INTERVAL;
         let sent = rig.tick();
-        answer_heartbeats(rig, &sent);
+        reply_to_heartbeats(rig, &sent);
     }
 }
 
@@ -86,7 +86,7 @@ fn reported_ms(rig: &mut Rig) -> u64 {
     let reads = [Request::LeaseTimeLeft(LEASE), Instruction::Lease { id: LEASE, with_keys: false }.into()];
     let outcomes = reads.map(|read| {
         let sent = rig.ask(read);
-        replies(&answer_heartbeats(rig, &sent))[0].1.result.clone().unwrap()
+        replies(&reply_to_heartbeats(rig, &sent))[0].1.result.clone().unwrap()
     });
     let [Outcome::TimeLeft { left: Some(left), .. }, Outcome::Routine(result)] = &outcomes else {
         panic!("{outcomes:?}")
@@ -191,8 +191,8 @@ fn keep_alives_are_answered_beside_a_blocked_write() {
             request: KEEP,
             is_interleaved: false,
         };
-        let answers = rig.on_net(forwarded).net;
-        assert!(matches!(answers[..], [ToNet::ForwardReply { reply: Reply { result: Ok(_), .. }, .. }]), "{answers:?}");
+        let replies = rig.on_net(forwarded).net;
+        assert!(matches!(replies[..], [ToNet::ForwardReply { reply: Reply { result: Ok(_), .. }, .. }]), "{replies:?}");
     }
     assert!(rig.replica.store().view().is_empty(), "the put is still blocked");
 }
@@ -202,15 +202,15 @@ fn a_paused_leader_answers_only_after_a_majority_has_confirmed_its_lead() {
     let mut rig = leader_with_holder();
     rig.now = rig.now + Duration::from_secs(3600);
     let asked = rig.ask(KEEP);
-    assert_eq!((codes(&asked), asked.raft.persists.len()), (NO_ANSWER.to_vec(), 0));
-    assert_eq!(codes(&answer_heartbeats(&mut rig, &asked)), OK, "the pause of all nodes counts as a second");
+    assert_eq!((codes(&asked), asked.raft.persists.len()), (NO_REPLY.to_vec(), 0));
+    assert_eq!(codes(&reply_to_heartbeats(&mut rig, &asked)), OK, "the pause of all nodes counts as a second");
 
     rig.now = rig.now + Duration::from_secs(3600);
-    assert_eq!(codes(&rig.ask(KEEP)), NO_ANSWER);
+    assert_eq!(codes(&rig.ask(KEEP)), NO_REPLY);
     rig.on_net(link_up(3));
     let last = rig.replica.view().last.0;
     let deposed = rig.append(3, 3, (last, 2), Vec::new(), last);
-    assert_eq!(codes(&deposed), NO_ANSWER);
+    assert_eq!(codes(&deposed), NO_REPLY);
     forwarded(&deposed);
 }
 
@@ -220,7 +220,7 @@ fn a_revocation_during_the_confirmation_refuses_the_keep_alive() {
     rig.now = rig.now + Duration::from_millis(200);
     let asked = rig.ask(KEEP);
     write(&mut rig, END);
-    assert_eq!(codes(&answer_heartbeats(&mut rig, &asked)), EXPIRED);
+    assert_eq!(codes(&reply_to_heartbeats(&mut rig, &asked)), EXPIRED);
 }
 
 #[test]
@@ -231,7 +231,7 @@ fn a_keep_alive_that_comes_in_time_saves_its_lease_during_the_confirmation() {
     let asked = rig.ask(KEEP);
     rig.now = rig.now + Duration::from_millis(100);
     rig.tick();
-    assert_eq!(codes(&answer_heartbeats(&mut rig, &asked)), OK);
+    assert_eq!(codes(&reply_to_heartbeats(&mut rig, &asked)), OK);
     assert_eq!(remaining_ms(&mut rig), TTL_MS);
 }
 
@@ -243,7 +243,7 @@ fn a_keep_alive_whose_confirmation_outlasts_the_ttl_goes_through_the_log() {
     rig.now = rig.now + Duration::from_millis(150);
     let asked = rig.ask(KEEP);
     rig.now = rig.now + Duration::from_millis(250);
-    assert_eq!(codes(&answer_heartbeats(&mut rig, &asked)), NO_ANSWER);
+    assert_eq!(codes(&reply_to_heartbeats(&mut rig, &asked)), NO_REPLY);
     rig.tick();
     assert_eq!(codes(&commit_all(&mut rig)), EXPIRED);
 }
@@ -268,12 +268,12 @@ fn begin_long_delete(rig: &mut Rig) {
     assert!(rig.replica.runs_long_command());
 }
 
-/// Returns the answers of the turn that completes the delete.
+/// Returns the replies of the turn that completes the delete.
 fn finish_long_delete(rig: &mut Rig) -> Vec<Option<ErrorCode>> {
     loop {
-        let answers = codes(&rig.tick());
+        let replies = codes(&rig.tick());
         if !rig.replica.runs_long_command() {
-            return answers;
+            return replies;
         }
     }
 }
@@ -286,8 +286,8 @@ fn a_holder_keeps_its_lease_beside_an_entry_that_outlasts_the_ttl() {
     for _ in 0..3 {
         rig.now = rig.now + LONG_STEP;
         let asked = rig.ask(KEEP);
-        assert_eq!(codes(&asked), NO_ANSWER, "a majority must confirm the lead");
-        assert_eq!(codes(&answer_heartbeats(&mut rig, &asked)), OK);
+        assert_eq!(codes(&asked), NO_REPLY, "a majority must confirm the lead");
+        assert_eq!(codes(&reply_to_heartbeats(&mut rig, &asked)), OK);
         assert!(rig.replica.runs_long_command());
     }
     assert_eq!(rig.replica.view().last, last);
@@ -303,7 +303,7 @@ fn a_keep_alive_beside_a_long_entry_overtakes_neither_a_revocation_nor_a_change_
         rig.ask(pending);
         commit_all(&mut rig);
         let asked = rig.ask(KEEP);
-        assert_eq!(codes(&answer_heartbeats(&mut rig, &asked)), NO_ANSWER);
+        assert_eq!(codes(&reply_to_heartbeats(&mut rig, &asked)), NO_REPLY);
         assert!(rig.replica.runs_long_command());
         finish_long_delete(&mut rig);
         rig.tick();
@@ -335,12 +335,12 @@ fn a_long_entry_revives_no_lease_whose_end_is_in_the_log() {
     assert!(rig.replica.runs_long_command());
     finish_long_delete(&mut rig);
     pass_stalled(&mut rig, STEP_MS);
-    assert_eq!(codes(&rig.ask(KEEP)), NO_ANSWER);
+    assert_eq!(codes(&rig.ask(KEEP)), NO_REPLY);
     assert_eq!(codes(&commit_all(&mut rig)), EXPIRED);
 }
 
 #[test]
-fn a_first_keep_alive_that_waits_for_a_long_entry_counts_from_its_answer() {
+fn a_first_keep_alive_that_waits_for_a_long_entry_counts_from_its_reply() {
     let mut rig = leader_at(MARKED_LEASES_LEVEL);
     let ttl_ms = 2 * STEP_MS;
     write(&mut rig, grant(ttl_ms));
@@ -386,7 +386,7 @@ fn a_lease_does_not_end_between_a_long_entry_and_the_keep_alive_that_has_waited_
     commit_all(&mut rig);
     pass_stalled(&mut rig, STEP_MS);
     let asked = rig.ask(KEEP);
-    assert_eq!(codes(&answer_heartbeats(&mut rig, &asked)), NO_ANSWER);
+    assert_eq!(codes(&reply_to_heartbeats(&mut rig, &asked)), NO_REPLY);
     finish_long_delete(&mut rig);
     pass_stalled(&mut rig, TTL_MS + STEP_MS);
     assert_eq!(codes(&commit_all(&mut rig)), OK);
@@ -421,7 +421,7 @@ fn the_removal_of_a_mark_names_its_caller_because_pending_entries_may_turn_authe
 fn a_keep_alive_after_the_proposed_removal_is_refused() {
     let mut rig = leader_with_holder();
     pass_stalled(&mut rig, TTL_MS + STEP_MS);
-    assert_eq!(codes(&rig.ask(KEEP)), NO_ANSWER);
+    assert_eq!(codes(&rig.ask(KEEP)), NO_REPLY);
     assert_eq!(codes(&commit_all(&mut rig)), EXPIRED);
 }
 
@@ -430,7 +430,7 @@ fn a_keep_alive_in_the_log_before_the_removal_renews_the_lease_for_one_ttl() {
     let mut rig = leader_with_holder();
     pass(&mut rig, TTL_MS);
     rig.now = rig.now + Duration::from_millis(STEP_MS);
-    assert_eq!(codes(&rig.ask(KEEP)), NO_ANSWER);
+    assert_eq!(codes(&rig.ask(KEEP)), NO_REPLY);
     let with_keep_alive = rig.replica.view().last;
     pass_stalled(&mut rig, STEP_MS);
     assert!(rig.replica.view().last > with_keep_alive, "the removal follows");
@@ -481,8 +481,8 @@ fn a_write_reads_the_exact_time_of_a_lease_and_does_not_lengthen_it() {
     let timed_write = Request::from(Instruction::when(vec![left], vec![Instruction::Delete("other".into())]));
     for entries in [2, 1] {
         assert_eq!(envelopes(rig.ask(timed_write.clone())).len(), entries, "the log needs each renewal once");
-        let answer = replies(&commit_all(&mut rig))[0].1.result.clone();
-        assert!(matches!(&answer, Ok(Outcome::Routine(result)) if result.returned.has_held()), "{answer:?}");
+        let reply = replies(&commit_all(&mut rig))[0].1.result.clone();
+        assert!(matches!(&reply, Ok(Outcome::Routine(result)) if result.returned.has_held()), "{reply:?}");
     }
     assert_eq!(remaining_ms(&mut rig), TTL_MS - 500);
 }
@@ -494,7 +494,7 @@ fn a_write_that_reads_the_time_of_a_lease_behind_a_long_entry_does_not_lengthen_
     begin_long_delete(&mut rig);
     pass_stalled(&mut rig, STEP_MS);
     let asked = rig.ask(KEEP);
-    assert_eq!(codes(&answer_heartbeats(&mut rig, &asked)), OK);
+    assert_eq!(codes(&reply_to_heartbeats(&mut rig, &asked)), OK);
     let left = RoutineCondition::Ttl { key: "held".into(), how: Comparison::Greater, ms: Some(0) };
     let timed_write = Instruction::when(vec![left], vec![Instruction::Delete("other".into())]);
     assert_eq!(envelopes(rig.ask(timed_write.into())).len(), 2, "the renewal precedes the write");
@@ -527,8 +527,8 @@ fn a_failed_hand_over_keeps_the_ends_and_the_clock() {
     pass(&mut rig, 400);
     assert_eq!((rig.replica.view().leader, reported_ms(&mut rig)), (Some(node(1)), TTL_MS - 500));
     let asked = rig.ask(KEEP);
-    assert_eq!(codes(&asked), NO_ANSWER, "the successor may still take over");
-    assert_eq!(codes(&answer_heartbeats(&mut rig, &asked)), OK);
+    assert_eq!(codes(&asked), NO_REPLY, "the successor may still take over");
+    assert_eq!(codes(&reply_to_heartbeats(&mut rig, &asked)), OK);
     assert_eq!(remaining_ms(&mut rig), TTL_MS);
 }
 
@@ -568,6 +568,6 @@ fn each_keep_alive_needs_its_permission() {
     // Without a leader lease, the refusal waits for the confirmation.
     rig.now = rig.now + Duration::from_millis(200);
     let asked = ask_as(&mut rig, "bob", KEEP);
-    assert_eq!(codes(&answer_heartbeats(&mut rig, &asked)), [Some(ErrorCode::PermissionDenied)]);
+    assert_eq!(codes(&reply_to_heartbeats(&mut rig, &asked)), [Some(ErrorCode::PermissionDenied)]);
     assert_eq!(remaining_ms(&mut rig), TTL_MS - 700);
 }

@@ -16,12 +16,12 @@ fn grants(ids: impl Iterator<Item = u64>) -> Request {
     Instruction::all(ids.map(|id| Instruction::Grant { id: LeaseId(id), ttl_ms: 600_000 }).collect()).into()
 }
 
-/// Commits entries until a client gets an answer. Returns the answers of that turn.
-fn await_answers(rig: &mut Rig) -> Vec<Reply> {
+/// Commits entries until a client gets a reply. Returns the replies of that turn.
+fn await_replies(rig: &mut Rig) -> Vec<Reply> {
     for _ in 0..20 {
-        let answers = Vec::from_iter(replies(&commit(rig)).into_iter().map(|(_, reply)| reply.clone()));
-        if !answers.is_empty() {
-            return answers;
+        let arrived = Vec::from_iter(replies(&commit(rig)).into_iter().map(|(_, reply)| reply.clone()));
+        if !arrived.is_empty() {
+            return arrived;
         }
         rig.tick();
     }
@@ -30,7 +30,7 @@ fn await_answers(rig: &mut Rig) -> Vec<Reply> {
 
 fn call(rig: &mut Rig, write: Request) -> Reply {
     let refusal = replies(&rig.ask(write)).first().map(|(_, reply)| Reply::clone(reply));
-    refusal.unwrap_or_else(|| await_answers(rig).remove(0))
+    refusal.unwrap_or_else(|| await_replies(rig).remove(0))
 }
 
 /// Its [`LEASE`] needs this many entries to lose its keys.
@@ -62,7 +62,7 @@ fn a_revocation_and_its_retry_and_a_second_revocation_are_answered_after_the_las
     for request in [numbered.clone(), numbered, Request::WriteGroup(Box::new(group))] {
         rig.ask(request);
     }
-    let [first, retry, second] = &await_answers(&mut rig)[..] else { panic!("all three are answered together") };
+    let [first, retry, second] = &await_replies(&mut rig)[..] else { panic!("all three are answered together") };
     assert_eq!((first.result.clone(), first), (Ok(ended_now(&rig, 2 * EXPIRED_KEYS_MAX + 1)), retry));
     let Ok(Outcome::WriteGroup(results)) = &second.result else { panic!("{second:?}") };
     assert_eq!(results[0].as_ref().unwrap_err().code, ErrorCode::LeaseExpired);
@@ -125,7 +125,7 @@ fn a_lease_without_space_is_refused_before_the_log() {
             assert!(error.code == ErrorCode::NoSpace && error.message.contains("more than 1000 leases"), "{error}");
             assert!(refused.raft.persists.is_empty());
         }
-        await_answers(&mut rig)[0].result.as_ref().unwrap();
+        await_replies(&mut rig)[0].result.as_ref().unwrap();
         call(&mut rig, Request::Lease(LeaseCommand::Keep(LEASE))).result.unwrap();
         call(&mut rig, END).result.unwrap();
         assert_eq!([(); 2].map(|()| code(&call(&mut rig, GRANT))), [None, Some(ErrorCode::NoSpace)]);

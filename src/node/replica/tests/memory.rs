@@ -93,7 +93,7 @@ fn a_defragmentation_ends_an_open_list_only_if_its_copies_do_not_fit_and_buffers
         assert!(is_added(&mut rig, "a"));
         let mut list = rig.shared.open_lists.open();
         list.park(Box::new(ListOfAllKeys), 0);
-        rig.shared.memory.answer_bytes.replace(&mut 0, buffer_bytes as usize);
+        rig.shared.memory.reply_bytes.replace(&mut 0, buffer_bytes as usize);
         for resident in [0, limit / 100 * 89] {
             rig.turn(|replica, effects| replica.on_resident(MemoryUse { resident, limit }, effects));
         }
@@ -200,7 +200,7 @@ fn the_assured_share_of_the_sockets_costs_no_put() {
         rig.replica.on_memory_limits(limits_of(1000 * MB));
         rig.shared.memory.socket_bytes.replace(&mut 0, (socket_mb * MB) as usize);
         // These buffers explain the resident memory, so the node expects nothing from a defragmentation.
-        rig.shared.memory.answer_bytes.replace(&mut 0, (resident_mb * MB) as usize);
+        rig.shared.memory.reply_bytes.replace(&mut 0, (resident_mb * MB) as usize);
         let memory = MemoryUse { resident: resident_mb * MB, limit: 1000 * MB };
         rig.turn(|replica, effects| replica.on_resident(memory, effects));
         rig.tick();

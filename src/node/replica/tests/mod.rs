@@ -1,4 +1,4 @@
-//! Which answers clients get from a replica, and when.
+//! Which replies clients get from a replica, and when.
 
 mod access;
 mod catching_up;
@@ -169,7 +169,7 @@ fn list() -> Request {
 }
 
 #[test]
-fn a_list_shares_an_entry_with_other_writes_and_gets_one_answer() {
+fn a_list_shares_an_entry_with_other_writes_and_gets_one_reply() {
     let mut rig = Rig::start(0);
     rig.lead();
     let mut effects = Effects::default();
@@ -219,19 +219,19 @@ fn a_write_that_was_replaced_and_never_settled_is_of_unknown_outcome() {
 }
 
 #[test]
-fn an_answer_to_a_request_from_before_a_restart_reaches_no_client() {
+fn a_reply_to_a_request_from_before_a_restart_reaches_no_client() {
     let mut before = Rig::start(1000);
     before.follow();
     let old = forwarded(&before.ask(put()));
     let mut after = Rig::start(2000);
     after.follow();
     let new = forwarded(&after.ask(get()));
-    let answer = |id| {
+    let forward_reply = |id| {
         let reply = Reply { result: Ok(Outcome::Put { revision: raftkv_base::Revision(1) }), leader: None };
         FromNet::ForwardReply { from: node(2), id, reply }
     };
-    assert!(replies(&after.on_net(answer(old))).is_empty());
-    assert_eq!(replies(&after.on_net(answer(new))).len(), 1);
+    assert!(replies(&after.on_net(forward_reply(old))).is_empty());
+    assert_eq!(replies(&after.on_net(forward_reply(new))).len(), 1);
 }
 
 /// Node 2 leads term 2, and entry 2 is committed.

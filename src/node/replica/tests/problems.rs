@@ -55,7 +55,7 @@ fn a_leader_short_of_space_refuses_puts_then_all_writes_and_names_the_disk() {
     assert_eq!(refusal(&rig.ask(put())), None);
     assert!(rig.problems().is_empty());
 
-    // The answer contains the missing space, or another problem of the disk.
+    // The reply contains the missing space, or another problem of the disk.
     let shortage = |is_full, what: &str| Some(SpaceShortage { is_full, what: what.to_string() });
     rig.on_disk(DiskEvent::Space(Space::Low));
     rig.replica.on_shortage(shortage(true, "3 MiB free, and 48 MiB are needed"));
@@ -213,12 +213,12 @@ fn a_follower_on_an_older_copy_of_its_directory_gets_its_entries_again_and_the_l
     });
     let round = round.expect("the leader asks what node 2 has");
     let (prev_index, hint_index, hint_term) = (LogIndex(2), LogIndex(1), Term(1));
-    let answer = rig.receive(2, 2, Body::AppendRejected { prev_index, hint_index, hint_term, round, suspect: false });
+    let reply = rig.receive(2, 2, Body::AppendRejected { prev_index, hint_index, hint_term, round, suspect: false });
     let is_resent = |event: &ToNet| {
         matches!(event, ToNet::Send { message: Message { to, body: Body::Append { entries, .. }, .. } }
             if *to == node(2) && entries.first().is_some_and(|entry| entry.index == LogIndex(2)))
     };
-    assert!(answer.net.iter().any(is_resent), "{:?}", answer.net);
+    assert!(reply.net.iter().any(is_resent), "{:?}", reply.net);
     assert!(rig.problems()[0].starts_with("node 2 had lost log entries"));
 }
 
@@ -246,7 +246,7 @@ fn with_a_lost_entry() -> Rig {
 }
 
 #[test]
-fn an_answer_without_a_leader_names_the_missing_peers_and_says_whether_a_retry_helps() {
+fn a_reply_without_a_leader_names_the_missing_peers_and_says_whether_a_retry_helps() {
     let mut forming = Rig::recovered(Recovered::default(), 0);
     let down = |peer| FromNet::LinkDown { peer: node(peer), why: "refused".to_string() };
     (2..=4).for_each(|peer| drop(forming.on_net(link_up_to_founder(peer))));

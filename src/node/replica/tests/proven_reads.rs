@@ -23,7 +23,7 @@ fn forward_get(rig: &mut Rig, directory: u32, id: u64) -> Effects {
 }
 
 /// The tokens and the ids of the answered requests.
-fn answered(effects: &Effects) -> Vec<u64> {
+fn replied(effects: &Effects) -> Vec<u64> {
     let number = |event: &ToNet| match event {
         ToNet::Send { message: Message { body: Body::ReadIndexReply { token, .. }, .. } } => Some(*token),
         ToNet::ForwardReply { id, reply, .. } => reply.result.is_ok().then_some(*id),
@@ -33,17 +33,17 @@ fn answered(effects: &Effects) -> Vec<u64> {
 }
 
 #[test]
-fn a_follower_that_forms_a_quorum_with_the_leader_gets_its_answers_without_a_round() {
+fn a_follower_that_forms_a_quorum_with_the_leader_gets_its_replies_without_a_round() {
     let mut rig = leader_of_three();
     for effects in [ask_index(&mut rig, 2, 7), forward_get(&mut rig, 2, 7)] {
-        assert_eq!((answered(&effects), opened_round(&effects)), (vec![7], None));
+        assert_eq!((replied(&effects), opened_round(&effects)), (vec![7], None));
     }
 }
 
 #[test]
 fn a_request_from_another_directory_proves_nothing() {
     let mut rig = leader_of_three();
-    assert_eq!([ask_index(&mut rig, 9, 7), forward_get(&mut rig, 9, 8)].map(|effects| answered(&effects)), [[]; 2]);
+    assert_eq!([ask_index(&mut rig, 9, 7), forward_get(&mut rig, 9, 8)].map(|effects| replied(&effects)), [[]; 2]);
 }
 
 #[test]
@@ -65,7 +65,7 @@ fn only_a_request_of_this_term_from_a_quorum_of_each_configuration_proves_the_le
 fn a_request_proves_nothing_before_the_first_commit_of_the_term() {
     let mut rig = Rig::with_three_nodes();
     rig.win([(2, false)]);
-    assert_eq!([ask_index(&mut rig, 2, 7), forward_get(&mut rig, 2, 8)].map(|effects| answered(&effects)), [[]; 2]);
+    assert_eq!([ask_index(&mut rig, 2, 7), forward_get(&mut rig, 2, 8)].map(|effects| replied(&effects)), [[]; 2]);
 }
 
 #[test]
@@ -81,9 +81,9 @@ fn a_proven_read_overtakes_no_forwarded_read_and_opens_no_round() {
     let mut rig = leader_of_three();
     let round = opened_round(&forward_get(&mut rig, 9, 7)).expect("this read proves nothing");
     let proven = forward_get(&mut rig, 2, 8);
-    assert_eq!((answered(&proven), opened_round(&proven)), (vec![], None));
-    assert_eq!(answered(&echo(&mut rig, 3, round)), [7, 8]);
-    assert_eq!(answered(&forward_get(&mut rig, 2, 9)), [9]);
+    assert_eq!((replied(&proven), opened_round(&proven)), (vec![], None));
+    assert_eq!(replied(&echo(&mut rig, 3, round)), [7, 8]);
+    assert_eq!(replied(&forward_get(&mut rig, 2, 9)), [9]);
 }
 
 #[test]
@@ -91,8 +91,8 @@ fn a_leader_of_five_answers_the_first_request_of_a_steady_reader_after_its_own_r
     let mut rig = Rig::start(0);
     rig.lead();
     let rounds = [7, 8, 9].map(|token| opened_round(&ask_index(&mut rig, 2, token)).expect("two nodes are no quorum"));
-    assert_eq!(answered(&echo(&mut rig, 2, rounds[0])), []);
-    assert_eq!(answered(&echo(&mut rig, 3, rounds[0])), [7]);
+    assert_eq!(replied(&echo(&mut rig, 2, rounds[0])), []);
+    assert_eq!(replied(&echo(&mut rig, 3, rounds[0])), [7]);
 }
 
 #[test]
@@ -101,7 +101,7 @@ fn a_leader_remembers_a_bounded_number_of_requests_of_each_follower() {
     rig.lead();
     let last_round = (0..100).filter_map(|token| opened_round(&ask_index(&mut rig, 2, token))).max().unwrap();
     echo(&mut rig, 2, last_round);
-    assert_eq!(answered(&echo(&mut rig, 3, last_round)), Vec::from_iter(68..100));
+    assert_eq!(replied(&echo(&mut rig, 3, last_round)), Vec::from_iter(68..100));
 }
 
 fn following_a_leader_that_pipelines_reads() -> Rig {
@@ -114,7 +114,7 @@ fn following_a_leader_that_pipelines_reads() -> Rig {
 }
 
 #[test]
-fn each_read_asks_at_once_and_an_answer_confirms_only_the_reads_before_its_request() {
+fn each_read_asks_at_once_and_a_reply_confirms_only_the_reads_before_its_request() {
     let mut rig = following_a_leader_that_pipelines_reads();
     let tokens = [1, 2, 3].map(|sequence| read_index_token(&read_here(&mut rig, sequence)).expect("it asks node 2"));
     let mut confirmed_by = |token| {

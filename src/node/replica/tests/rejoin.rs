@@ -74,11 +74,11 @@ fn the_leader_names_the_new_directory_by_a_joint_change_after_the_old_one_has_be
 }
 
 #[test]
-fn an_answer_of_the_old_directory_or_a_second_process_restarts_the_silence() {
-    let old_answers =
+fn a_reply_of_the_old_directory_or_a_second_process_restarts_the_silence() {
+    let old_replies =
         |rig: &mut Rig| _ = run(rig, HEARTBEAT_INTERVAL, NodeFive { directory: instance(5), ..REJOINING });
     let two_run = |rig: &mut Rig| _ = rig.on_net(FromNet::DuplicateId { node: node(5), text: String::new() });
-    for interrupt in [old_answers, two_run] {
+    for interrupt in [old_replies, two_run] {
         let mut rig = leader_at(PEER_PROTOCOL_LEVEL);
         run(&mut rig, REJOIN_SILENCE_MIN / 2, REJOINING);
         interrupt(&mut rig);
@@ -110,7 +110,7 @@ fn a_directory_gets_no_vote_if_it_lags_or_does_not_ask_or_a_member_is_too_old() 
 }
 
 #[test]
-fn the_only_voter_announces_an_agreed_state_to_a_learner_whose_answers_do_not_count() {
+fn the_only_voter_announces_an_agreed_state_to_a_learner_whose_replies_do_not_count() {
     let mut members = members();
     members.learners = members.voters.split_off(1);
     let entries = vec![entry(1, 1, EntryKind::Members, members.encode())];

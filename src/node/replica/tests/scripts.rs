@@ -38,8 +38,8 @@ struct Scripting {
     rig: Rig,
     work: ScriptWork,
     job: Option<ScriptJob>,
-    /// The last line of each script's answer, or the error of any request, by the number of the request.
-    answers: BTreeMap<u64, Result<String, ErrorCode>>,
+    /// The last line of each script's reply, or the error of any request, by the number of the request.
+    replies: BTreeMap<u64, Result<String, ErrorCode>>,
     forwarded: Vec<Request>,
     /// The last round of heartbeats.
     round: u64,
@@ -50,7 +50,7 @@ impl Scripting {
         let mut rig = leader_at(PIPELINES_LEVEL);
         rig.replica = rig.replica.running_scripts(true);
         let work = ScriptWork::new(Arc::clone(&rig.shared), Arc::default(), Box::new(NoLua));
-        Scripting { rig, work, job: None, answers: BTreeMap::new(), forwarded: Vec::new(), round: 0 }
+        Scripting { rig, work, job: None, replies: BTreeMap::new(), forwarded: Vec::new(), round: 0 }
     }
 
     fn step(&mut self, turn: impl FnOnce(&mut Rig) -> Effects) {
@@ -73,21 +73,21 @@ impl Scripting {
     }
 
     fn note_reply(&mut self, sequence: u64, reply: Reply) {
-        let shown = |result: &raftkv_api::Answer| match result {
-            Ok(Outcome::Script(answer)) => str::from_utf8(answer).unwrap().lines().last().unwrap().to_string(),
+        let shown = |result: &raftkv_api::ReplyResult| match result {
+            Ok(Outcome::Script(text)) => str::from_utf8(text).unwrap().lines().last().unwrap().to_string(),
             other => other.as_ref().expect_err("a script has no other outcome").code.as_str().to_string(),
         };
-        let answer = match reply.result {
+        let text = match reply.result {
             Ok(Outcome::Script(_)) => Ok(shown(&reply.result)),
             Ok(Outcome::WriteGroup(results)) => Ok(Vec::from_iter(results.iter().map(shown)).join(" ")),
             Ok(_) => return,
             Err(error) => Err(error.code),
         };
-        assert_eq!(self.answers.insert(sequence, answer), None, "request {sequence} has two answers");
+        assert_eq!(self.replies.insert(sequence, text), None, "request {sequence} has two answers");
     }
 
-    fn answers(&self) -> Vec<Result<&str, ErrorCode>> {
-        self.answers.values().map(|answer| answer.as_deref().map_err(|code| *code)).collect()
+    fn replies(&self) -> Vec<Result<&str, ErrorCode>> {
+        self.replies.values().map(|reply| reply.as_deref().map_err(|code| *code)).collect()
     }
 
     fn ask(&mut self, command: &'static str) {
@@ -171,9 +171,9 @@ fn scripts_on_one_key_follow_each_other_within_one_commit() {
     let mut node = Scripting::new();
     (0..3).for_each(|_| node.ask("INCR k"));
     (0..2).for_each(|_| node.run_job());
-    assert_eq!(node.answers(), []);
+    assert_eq!(node.replies(), []);
     node.commit();
-    assert_eq!(node.answers(), [Ok(":1"), Ok(":2"), Ok(":3")]);
+    assert_eq!(node.replies(), [Ok(":1"), Ok(":2"), Ok(":3")]);
 }
 
 #[test]
@@ -182,7 +182,7 @@ fn a_script_runs_again_if_a_write_has_changed_its_key() {
     node.ask("INCR k");
     node.run_job_against_put("10");
     node.finish();
-    assert_eq!((node.answers(), node.stored()), (vec![Ok(":11")], Some("11".into())));
+    assert_eq!((node.replies(), node.stored()), (vec![Ok(":11")], Some("11".into())));
 }
 
 #[test]
@@ -195,9 +195,9 @@ fn a_refused_script_voids_the_scripts_that_have_seen_its_effects() {
         node.run_job();
     }
     node.commit();
-    assert_eq!((node.answers(), node.rig.replica.store().view().len()), (vec![], 1));
+    assert_eq!((node.replies(), node.rig.replica.store().view().len()), (vec![], 1));
     node.finish();
-    assert_eq!(node.answers(), [Ok(":0"), Ok("10"), Ok(":1")]);
+    assert_eq!(node.replies(), [Ok(":0"), Ok("10"), Ok(":1")]);
     assert_eq!(node.rig.replica.store().view().get(b"copy").unwrap().value(), b"10");
 }
 
@@ -209,7 +209,7 @@ fn a_script_never_runs_again_after_an_unknown_outcome() {
     node.stall(Duration::from_secs(6));
     node.commit();
     node.finish();
-    assert_eq!((node.stored(), node.answers()), (Some("1".into()), vec![Err(ErrorCode::OutcomeUnknown)]));
+    assert_eq!((node.stored(), node.replies()), (Some("1".into()), vec![Err(ErrorCode::OutcomeUnknown)]));
 }
 
 #[test]
@@ -219,13 +219,13 @@ fn a_script_that_only_reads_needs_no_entry_but_a_confirmed_lead() {
         let last = node.rig.replica.view().last;
         node.ask("GET k");
         node.run_job();
-        assert_eq!((node.answers(), node.rig.replica.view().last), (vec![], last));
+        assert_eq!((node.replies(), node.rig.replica.view().last), (vec![], last));
         if keeps_lead {
             node.commit();
         } else {
             node.lose_lead(last);
         }
-        assert_eq!(node.answers(), [expected]);
+        assert_eq!(node.replies(), [expected]);
     }
 }
 
@@ -240,7 +240,7 @@ fn a_script_sees_all_entries_that_were_committed_before_it_came() {
     node.ask("STRLEN k");
     assert!(node.rig.replica.applied() < node.rig.replica.view().commit, "a turn applies only some megabytes");
     node.finish();
-    assert_eq!(node.answers(), [Ok(":4")]);
+    assert_eq!(node.replies(), [Ok(":4")]);
 }
 
 /// Two plain puts have made a script fail. The worker has its third job.
@@ -259,7 +259,7 @@ fn plain_writes_wait_for_a_script_that_they_have_made_fail_twice() {
     let mut node = after_two_failures();
     node.run_job_against_put("30");
     node.commit();
-    assert_eq!((node.answers(), node.stored()), (vec![Ok(":21")], Some("30".into())));
+    assert_eq!((node.replies(), node.stored()), (vec![Ok(":21")], Some("30".into())));
 }
 
 #[test]
@@ -281,7 +281,7 @@ fn a_script_that_outlasts_each_write_pause_gets_busy() {
         node.report(results);
         node.commit();
     }
-    assert_eq!((node.answers(), node.stored()), (vec![Err(ErrorCode::Busy)], Some("50".into())));
+    assert_eq!((node.replies(), node.stored()), (vec![Err(ErrorCode::Busy)], Some("50".into())));
 }
 
 #[test]
@@ -291,7 +291,7 @@ fn a_script_that_waits_too_long_for_the_worker_gets_busy_and_never_runs() {
     node.ask("INCR k");
     node.stall(Duration::from_secs(6));
     node.finish();
-    assert_eq!((node.answers(), node.stored()), (vec![Ok("$-1"), Err(ErrorCode::Busy)], None));
+    assert_eq!((node.replies(), node.stored()), (vec![Ok("$-1"), Err(ErrorCode::Busy)], None));
 }
 
 #[test]
@@ -305,7 +305,7 @@ fn queued_and_running_scripts_go_to_the_next_leader() {
     node.report(results);
     node.step(Rig::tick);
     assert_eq!(node.forwarded, [script("INCR queued"), script("INCR running")]);
-    assert!(node.answers.is_empty() && node.job.is_none());
+    assert!(node.replies.is_empty() && node.job.is_none());
 }
 
 #[test]
@@ -319,10 +319,10 @@ fn a_proposed_script_goes_to_the_next_leader_only_if_that_leader_has_replaced_it
     };
     let (replaced, kept) = (after_change(|view| view.commit), after_change(|view| view.last));
     assert_eq!(
-        (replaced.answers(), replaced.stored(), &replaced.forwarded[..]),
+        (replaced.replies(), replaced.stored(), &replaced.forwarded[..]),
         (vec![], None, &[script("INCR k")][..])
     );
-    assert_eq!((kept.answers(), kept.stored(), &kept.forwarded[..]), (vec![Ok(":1")], Some("1".into()), &[][..]));
+    assert_eq!((kept.replies(), kept.stored(), &kept.forwarded[..]), (vec![Ok(":1")], Some("1".into()), &[][..]));
 }
 
 /// Another leader may have written meanwhile.
@@ -339,7 +339,7 @@ fn a_node_that_leads_again_uses_no_result_from_its_earlier_term() {
     }
     node.report(results);
     node.step(Rig::tick);
-    assert!(node.answers.is_empty() && node.job.is_some());
+    assert!(node.replies.is_empty() && node.job.is_some());
 }
 
 #[test]
@@ -352,7 +352,7 @@ fn at_a_stop_only_a_proposed_script_has_an_unknown_outcome() {
     node.step(|rig| rig.turn(|replica, effects| replica.give_up(effects)));
     let last = node.rig.replica.view().last;
     node.run_job();
-    assert_eq!(node.answers(), [ErrorCode::OutcomeUnknown, ErrorCode::ShuttingDown, ErrorCode::ShuttingDown].map(Err));
+    assert_eq!(node.replies(), [ErrorCode::OutcomeUnknown, ErrorCode::ShuttingDown, ErrorCode::ShuttingDown].map(Err));
     assert_eq!(node.rig.replica.view().last, last);
 }
 
@@ -432,7 +432,7 @@ fn a_backlog_of_scripts_keeps_its_deadlines_and_follows_the_lead() {
     let mut late = with_backlog();
     late.stall(Duration::from_secs(6));
     late.finish();
-    assert_eq!(late.answers()[2..], [Err(ErrorCode::Busy); 3]);
+    assert_eq!(late.replies()[2..], [Err(ErrorCode::Busy); 3]);
     let mut replaced = with_backlog();
     replaced.lose_lead(replaced.rig.replica.view().last);
     assert_eq!(replaced.forwarded.len(), 3);
@@ -448,9 +448,9 @@ fn large_effects_wait_for_the_commit_of_earlier_ones() {
         node.run_job();
     }
     (0..2).for_each(|_| node.commit());
-    assert_eq!(node.answers().len(), 5);
+    assert_eq!(node.replies().len(), 5);
     node.finish();
-    assert_eq!(node.answers(), [Ok(":1"); 8]);
+    assert_eq!(node.replies(), [Ok(":1"); 8]);
 }
 
 #[test]
@@ -459,7 +459,7 @@ fn the_scripts_of_a_pipeline_share_an_entry_and_each_has_its_own_revision() {
     let (last, revision) = (node.rig.replica.view().last, node.rig.replica.store().view().revision());
     node.ask_pipeline(&["incr k", "get k", "incr k", "incr other"]);
     node.finish();
-    assert_eq!(node.answers(), [Ok(":1 1 :2 :1")]);
+    assert_eq!(node.replies(), [Ok(":1 1 :2 :1")]);
     assert_eq!(node.rig.replica.view().last, last.next());
     assert_eq!(node.rig.replica.store().view().revision(), Revision(revision.0 + 3));
 }
@@ -472,7 +472,7 @@ fn no_script_of_a_pipeline_takes_effect_before_an_earlier_one_that_must_run_agai
     node.put("5");
     node.report(results);
     node.finish();
-    assert_eq!(node.answers(), [Ok(":1")]);
+    assert_eq!(node.replies(), [Ok(":1")]);
     assert_eq!(node.stored().as_deref(), Some("5"));
     assert!(node.rig.replica.store().view().get(b"after").is_none());
 }
@@ -483,7 +483,7 @@ fn a_pipeline_whose_first_script_fails_runs_again_as_a_whole() {
     node.ask_pipeline(&["incr k", "incr after"]);
     node.run_job_against_put("5");
     node.finish();
-    assert_eq!(node.answers(), [Ok(":6 :1")]);
+    assert_eq!(node.replies(), [Ok(":6 :1")]);
 }
 
 #[test]
@@ -492,7 +492,7 @@ fn a_pipeline_that_begins_with_reads_ends_before_its_first_write_and_needs_no_en
     let last = node.rig.replica.view().last;
     node.ask_pipeline(&["exists k", "exists other", "incr k", "exists k"]);
     node.finish();
-    assert_eq!((node.answers(), node.rig.replica.view().last), (vec![Ok(":0 :0")], last));
+    assert_eq!((node.replies(), node.rig.replica.view().last), (vec![Ok(":0 :0")], last));
     node.ask("incr k");
     node.finish();
     assert_eq!(node.stored().as_deref(), Some("1"), "the dropped run has left no pending effect");
@@ -508,15 +508,15 @@ fn a_nearly_full_disk_judges_the_first_script_of_a_refused_pipeline_alone() {
     node.finish();
     node.ask_pipeline(&["incr other", "del k"]);
     node.finish();
-    assert_eq!(node.answers(), [Ok(":1"), Ok("no_space")]);
+    assert_eq!(node.replies(), [Ok(":1"), Ok("no_space")]);
 }
 
 #[test]
-fn a_pipeline_ends_before_the_script_whose_answer_would_make_its_reply_large() {
+fn a_pipeline_ends_before_the_script_whose_reply_would_make_its_reply_large() {
     let mut node = Scripting::new();
     node.put(vec![b'7'; limits::SMALL_CLIENT_BYTES]);
     node.commit();
     node.ask_pipeline(&["incr before", "get k", "incr after"]);
     node.finish();
-    assert_eq!(node.answers(), [Ok(":1")]);
+    assert_eq!(node.replies(), [Ok(":1")]);
 }

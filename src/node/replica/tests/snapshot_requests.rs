@@ -1,4 +1,4 @@
-//! When a client that asks for a snapshot gets its answer.
+//! When a client that asks for a snapshot gets its reply.
 
 use std::time::Duration;
 
@@ -63,7 +63,7 @@ fn a_client_that_gives_up_leaves_nothing_behind() {
 }
 
 #[test]
-fn the_answer_names_the_members_that_cannot_read_snapshots() {
+fn the_reply_names_the_members_that_cannot_read_snapshots() {
     let mut rig = Rig::start(0);
     rig.follow();
     (2..=3).for_each(|peer| drop(rig.on_net(link_up(peer))));

@@ -39,8 +39,8 @@ fn log_after(start: EntryId, last: u64) -> LogTail {
 fn a_snapshot_without_confirmation_is_sent_only_after_several_requests() {
     let sent = |rig: &mut Rig| {
         let part = SnapshotPart { last: id(4, 2), bytes_total: 8192, offset: 0, data: Bytes::from(vec![7; 4096]) };
-        let answer = rig.on_disk(DiskEvent::SnapshotRead { to: node(3), part });
-        answer
+        let reply = rig.on_disk(DiskEvent::SnapshotRead { to: node(3), part });
+        reply
             .net
             .iter()
             .any(|event| matches!(event, ToNet::Send { message } if matches!(message.body, Body::SnapshotPart(_))))
@@ -68,8 +68,8 @@ fn a_dropped_entry_is_not_called_replaced() {
     let hard_state = HardState { term: Term(2), vote: None };
     let members = vec![(LogIndex(1), members().into())];
     let mut rig = Rig::recovered(Recovered { hard_state, log, members, ..Recovered::default() }, 0);
-    let answer = rig.receive(2, 2, Body::Refill { wanted: vec![id(3, 1), id(5, 2)], nonce: 7 });
-    let [ToNet::Send { message }] = &answer.net[..] else { panic!("{answer:?}") };
+    let reply = rig.receive(2, 2, Body::Refill { wanted: vec![id(3, 1), id(5, 2)], nonce: 7 });
+    let [ToNet::Send { message }] = &reply.net[..] else { panic!("{reply:?}") };
     let Body::Refilled { absent, .. } = &message.body else { panic!("{message:?}") };
     assert_eq!(absent[..], [(id(3, 1), Absence::Dropped), (id(5, 2), Absence::Dropped)]);
 }
@@ -156,8 +156,8 @@ fn a_node_whose_log_differs_where_the_leaders_log_begins_gets_a_snapshot() {
     let mut leader = Rig::recovered(Recovered { hard_state, log, members, applied, ..Recovered::default() }, 0);
     leader.win_term(3, [(2, false), (3, false)]);
     for prev in [(6, 2), (5, 2)] {
-        let answer = former.append(3, 3, prev, Vec::new(), 5);
-        let [ToNet::Send { message }] = &answer.net[..] else { panic!("{answer:?}") };
+        let reply = former.append(3, 3, prev, Vec::new(), 5);
+        let [ToNet::Send { message }] = &reply.net[..] else { panic!("{reply:?}") };
         let mut rejected = message.body.clone();
         let Body::AppendRejected { round, .. } = &mut rejected else { panic!("{message:?}") };
         *round = 9;
@@ -648,8 +648,8 @@ fn entries_after_a_lost_entry_are_acknowledged_only_once_the_snapshot_is_install
     let recovered = Recovered { hard_state, log, members: vec![members.clone()], damage, ..Recovered::default() };
     let mut rig = Rig::recovered(recovered, 0);
     let acknowledged = |rig: &mut Rig| {
-        let answer = rig.append(2, 2, (8, 1), Vec::new(), 0);
-        let matched = answer.net.iter().filter_map(|event| match event {
+        let reply = rig.append(2, 2, (8, 1), Vec::new(), 0);
+        let matched = reply.net.iter().filter_map(|event| match event {
             ToNet::Send { message } => match message.body {
                 Body::AppendAccepted { matched, .. } => Some(matched),
                 _ => None,

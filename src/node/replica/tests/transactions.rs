@@ -85,8 +85,8 @@ fn many_committed_ranges_are_applied_in_several_turns() {
     assert!(rig.replica.store().view().is_empty());
 }
 
-/// Commits and applies `request`, and returns its answer.
-fn answer_to(rig: &mut Rig, request: Request) -> Result<Outcome, ErrorCode> {
+/// Commits and applies `request`, and returns its reply.
+fn reply_to(rig: &mut Rig, request: Request) -> Result<Outcome, ErrorCode> {
     rig.ask(request);
     let mut effects = commit(rig);
     for _ in 0..10 {
@@ -99,16 +99,16 @@ fn answer_to(rig: &mut Rig, request: Request) -> Result<Outcome, ErrorCode> {
 }
 
 #[test]
-fn a_lone_range_delete_loses_its_limit_with_the_upgrade_and_each_copy_gets_the_first_answer() {
+fn a_lone_range_delete_loses_its_limit_with_the_upgrade_and_each_copy_gets_the_first_reply() {
     let mut rig = leader_at(LARGE_RANGE_DELETES_LEVEL - 1);
     let put = |at| Operation::Put { key: format!("k{at}").into(), value: "".into() };
     for list in (0..5000).map(put).collect::<Vec<_>>().chunks(WRITES_MAX) {
-        answer_to(&mut rig, Request::Writes(list.to_vec())).unwrap();
+        reply_to(&mut rig, Request::Writes(list.to_vec())).unwrap();
     }
-    let Ok(Outcome::Session { id: session, .. }) = answer_to(&mut rig, Request::OpenSession) else { panic!() };
+    let Ok(Outcome::Session { id: session, .. }) = reply_to(&mut rig, Request::OpenSession) else { panic!() };
     let delete = |rig: &mut Rig, prefix: &str, number| {
         let request = Action::DeleteRange(KeyRange::prefix(prefix)).into_request(Vec::new());
-        let outcome = answer_to(rig, request.numbered(Some(WriteId { session, number, confirmed: 0 })));
+        let outcome = reply_to(rig, request.numbered(Some(WriteId { session, number, confirmed: 0 })));
         outcome.map(|outcome| outcome.only_result().cloned())
     };
     let deleted = |count| Ok(Some(ActionResult::DeletedRange { count }));
@@ -132,20 +132,20 @@ fn delete_all() -> Request {
 #[test]
 fn a_range_delete_keeps_its_form_if_the_level_rises_before_its_first_copy_is_applied() {
     let mut rig = leader_at(LARGE_RANGE_DELETES_LEVEL - 1);
-    answer_to(&mut rig, put()).unwrap();
-    let Ok(Outcome::Session { id: session, .. }) = answer_to(&mut rig, Request::OpenSession) else { panic!() };
+    reply_to(&mut rig, put()).unwrap();
+    let Ok(Outcome::Session { id: session, .. }) = reply_to(&mut rig, Request::OpenSession) else { panic!() };
     let delete = delete_all().numbered(Some(WriteId { session, number: 1, confirmed: 0 }));
     rig.ask(delete.clone());
     rig.on_net(link_up_with(5, limits::PEER_PROTOCOL_LEVEL, 0));
     rig.tick();
     rig.ask(delete);
-    let mut answers = Vec::new();
+    let mut results = Vec::new();
     for _ in 0..5 {
         for effects in [commit(&mut rig), rig.tick()] {
-            answers.extend(replies(&effects).into_iter().map(|(_, reply)| reply.result.clone()));
+            results.extend(replies(&effects).into_iter().map(|(_, reply)| reply.result.clone()));
         }
     }
-    assert!(answers.len() == 2 && answers[0].is_ok() && answers[0] == answers[1], "{answers:?}");
+    assert!(results.len() == 2 && results[0].is_ok() && results[0] == results[1], "{results:?}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! When the polls of watches get their answers.
+//! When the polls of watches get their replies.
 
 use raftkv_api::{KeyRange, Watch, WatchCursor, WatchPoll, WatchSetCall};
 use raftkv_base::limits::{EXPIRY_LEVEL, POLL_WAIT_MAX};
@@ -17,7 +17,7 @@ fn waiting_poll() -> Box<WatchPoll> {
     })
 }
 
-/// The revisions of the changes in each answer to a poll.
+/// The revisions of the changes in each reply to a poll.
 fn pages(effects: &Effects) -> Vec<Vec<u64>> {
     let page = |(_, reply): (u64, &Reply)| match reply.result.as_ref().unwrap() {
         Outcome::Changes { page, .. } => Some(page.changes.iter().map(|change| change.revision.0).collect()),
@@ -94,7 +94,7 @@ fn a_follower_asks_for_the_commit_of_a_watched_key_and_of_no_other() {
     assert_eq!(pages(&rig.receive(2, 2, Body::ReadIndexReply { token, index: LogIndex(4) })), [[2]]);
 }
 
-/// Adds a watch to the set. Returns the error codes of all answers that this causes.
+/// Adds a watch to the set. Returns the error codes of all replies that this causes.
 fn add_to_set(rig: &mut Rig, number: u64, watch: Watch) -> Vec<Option<ErrorCode>> {
     turns_of_adding(rig, number, watch).iter().flat_map(replies).map(|(_, reply)| code(reply)).collect()
 }

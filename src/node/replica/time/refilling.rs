@@ -15,7 +15,7 @@ use crate::snapshots::freeze::last_of_intact_state;
 use crate::tick_plan::TickPlan;
 use crate::writes::budget::DataBudget;
 
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// The pause after a cancelled refill. The next one fetches all blocks again.
@@ -40,7 +40,7 @@ struct BlockRequest {
     cursor: HistoryCursor,
     deadline: Moment,
     /// It waits here while the state is within a long command.
-    answer: Option<Vec<u8>>,
+    reply: Option<Vec<u8>>,
 }
 
 impl HistoryRefiller {
@@ -55,12 +55,12 @@ impl HistoryRefiller {
         }
     }
 
-    /// Returns true if this is the awaited answer. [`HistoryRefiller::step`] uses it.
+    /// Returns true if this is the awaited reply. [`HistoryRefiller::step`] uses it.
     pub fn on_block(&mut self, peer: NodeId, cursor: HistoryCursor, block: Vec<u8>) -> bool {
         let Some(request) = self.request.as_mut().filter(|asked| (asked.peer, asked.cursor) == (peer, cursor)) else {
             return false;
         };
-        request.answer = Some(block);
+        request.reply = Some(block);
         true
     }
 
@@ -71,7 +71,7 @@ impl HistoryRefiller {
         }
     }
 
-    /// Runs with every tick, and after each answer.
+    /// Runs with every tick, and after each reply.
     pub fn step(&mut self, turn: &TurnContext, budget: &DataBudget, effects: &mut Effects) {
         let Some(refill) = self.refill.as_ref().filter(|_| turn.state.is_settled()) else { return };
         if !budget.has_space_for_history(turn, refill.added_bytes()) {
@@ -95,10 +95,10 @@ impl HistoryRefiller {
 
     fn maybe_end_request(&mut self, turn: &TurnContext) {
         let is_overdue =
-            |request: &BlockRequest| turn.cluster.raft().is_answer_overdue(turn.now, (request.peer, request.deadline));
-        let ended = self.request.take_if(|request| request.answer.is_some() || is_overdue(request));
+            |request: &BlockRequest| turn.cluster.raft().is_reply_overdue(turn.now, (request.peer, request.deadline));
+        let ended = self.request.take_if(|request| request.reply.is_some() || is_overdue(request));
         let Some((request, refill)) = ended.zip(self.refill.as_mut()) else { return };
-        let block = request.answer.ok_or(BlockRefusal::Unusable);
+        let block = request.reply.ok_or(BlockRefusal::Unusable);
         let result = block.and_then(|block| refill.add_block(turn.state.store().view(), &block));
         self.pause = match result {
             Ok(()) => Duration::ZERO,
@@ -115,7 +115,7 @@ impl HistoryRefiller {
     fn ask(&mut self, turn: &TurnContext, cursor: HistoryCursor, effects: &mut Effects) {
         let mut peers = turn.cluster.peers().iter();
         let Some((&peer, _)) = self.failures.checked_rem(peers.len()).and_then(|at| peers.nth(at)) else { return };
-        self.request = Some(BlockRequest { peer, cursor, deadline: turn.now + ANSWER_TIMEOUT, answer: None });
+        self.request = Some(BlockRequest { peer, cursor, deadline: turn.now + REPLY_TIMEOUT, reply: None });
         effects.net.push(ToNet::Tell { to: Some(peer), note: PeerNote::HistoryWanted { sent: turn.now, cursor } });
     }
 
@@ -129,7 +129,7 @@ impl HistoryRefiller {
     }
 }
 
-/// The answer to [`PeerNote::HistoryWanted`].
+/// The reply to [`PeerNote::HistoryWanted`].
 pub fn history_block_note(turn: &TurnContext, cursor: HistoryCursor) -> PeerNote {
     let block = last_of_intact_state(turn).and_then(|_| turn.state.store().view().history_block(cursor));
     PeerNote::HistoryBlock { sent: turn.now, cursor, block: block.unwrap_or_default() }

@@ -57,7 +57,7 @@ impl Default for HistoryBudget {
     }
 }
 
-/// The budget for etcd's clients while a member is short of memory. The answer to a delete may need the deleted version.
+/// The budget for etcd's clients while a member is short of memory. The reply to a delete may need the deleted version.
 const RETAINED_BYTES_MIN: u64 = 4 * 1024 * 1024;
 /// The same in a cluster whose data have no limit.
 const RETAINED_BYTES_WITHOUT_LIMIT: u64 = 1024 * 1024 * 1024;

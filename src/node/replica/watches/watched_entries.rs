@@ -1,7 +1,7 @@
 //! A follower asks for the commit of entries that its watchers or subscribers wait for, or that change the users.
 //!
 //! The leader sends its commit index only with the next append or heartbeat. That would delay an event by up to one heartbeat.
-//! The answer to a ReadIndex request has the index too. So the follower sends a ReadIndex request without reads after
+//! The reply to a ReadIndex request has the index too. So the follower sends a ReadIndex request without reads after
 //! its own acknowledgement. Entries for other keys cause no ReadIndex request, so idle watchers cost no messages.
 
 use std::time::Duration;

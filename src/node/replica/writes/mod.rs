@@ -1,4 +1,4 @@
-//! A write on its way from admission to its answer.
+//! A write on its way from admission to its reply.
 //!
 //! | file | content |
 //! |---|---|
@@ -11,7 +11,7 @@
 //! | `range_deletes` | lets a range delete that stands alone remove any number of keys |
 //! | `pending` | answers the writes in the log when their entries are applied |
 //! | `retries` | lets the retry of a large write wait for the entry of its first attempt |
-//! | `revocations` | holds the answer to the revocation of a lease until its keys are gone |
+//! | `revocations` | holds the reply to the revocation of a lease until its keys are gone |
 
 pub(crate) mod budget;
 mod copies;

@@ -1,12 +1,12 @@
 //! The writes in the log, until their entries are applied.
 //!
 //! A write is identified by the index and term of its entry and its position in the entry. The index alone is not enough, because
-//! another entry can replace it. The answer would then go to the wrong client.
+//! another entry can replace it. The reply would then go to the wrong client.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use raftkv_api::{Answer, Error, Outcome, Reply};
+use raftkv_api::{Error, Outcome, Reply, ReplyResult};
 use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{EntryId, LeaseId, LogIndex, Moment, Term};
 use raftkv_interthread::events::ToNet;
@@ -37,7 +37,7 @@ pub struct PendingWrite {
     pub refusals: Box<[Option<Error>]>,
     /// The leases that the request revokes, each with the position of its command in the request.
     pub revoked_leases: Vec<(usize, LeaseId)>,
-    /// `None` after the answer `outcome_unknown`. The entry may still be applied.
+    /// `None` after the reply `outcome_unknown`. The entry may still be applied.
     pub recipient: Option<Recipient>,
     /// The deadline of the first attempt. These deadlines ascend in the order of the log.
     pub deadline: Moment,
@@ -51,14 +51,14 @@ impl PendingWrite {
         self.revoked_leases.iter().any(|(_, lease)| view.is_lease_expiring(*lease))
     }
 
-    /// Step 8: builds the answer from the results of the request's commands, which it takes off `results`.
+    /// Step 8: builds the reply from the results of the request's commands, which it takes off `results`.
     #[inline]
-    pub(super) fn answer(self, mut results: impl Iterator<Item = CommandResult>) -> Answer {
+    pub(super) fn reply(self, mut results: impl Iterator<Item = CommandResult>) -> ReplyResult {
         match self.kind {
             WriteKind::Single | WriteKind::LoneRangeDelete | WriteKind::LimitedRangeDelete => {
                 reply::of_command(results.next().expect("a request has a command"))
             }
-            WriteKind::RangeDelete => range_deletes::answer(results.next().expect("a request has a command")),
+            WriteKind::RangeDelete => range_deletes::reply(results.next().expect("a request has a command")),
             WriteKind::List => reply::of_list(results.take(self.length)),
             WriteKind::WriteGroup | WriteKind::Scripts if self.refusals.is_empty() => {
                 Ok(Outcome::WriteGroup(results.take(self.length).map(reply::of_command).collect()))
@@ -123,7 +123,7 @@ impl PendingWrites {
         self.writes.iter().position(|write| write.repeatable.as_ref().is_some_and(|own| own.commands == retry.commands))
     }
 
-    /// Lets `retry` wait for the entry of the earlier attempt. Returns the recipient of that attempt, if it has no answer yet.
+    /// Lets `retry` wait for the entry of the earlier attempt. Returns the recipient of that attempt, if it has no reply yet.
     pub fn replace_attempt(&mut self, now: Moment, attempt: usize, retry: Proposal) -> Option<Recipient> {
         let write = &mut self.writes[attempt];
         let mut repeatable = write.repeatable.take().expect("`find_attempt` has compared it");
@@ -148,7 +148,7 @@ impl PendingWrites {
 
     /// Answers the writes in the applied entry `id`, and the writes that this entry completes. `view` is the
     /// state after the entry.
-    pub fn answer_entry(
+    pub fn reply_to_entry(
         &mut self,
         cluster: &mut ClusterState,
         id: EntryId,
@@ -174,7 +174,7 @@ impl PendingWrites {
                 continue;
             }
             let is_limited = write.kind == WriteKind::LimitedRangeDelete;
-            let mut reply = Reply { result: write.answer(&mut results), leader: leader.clone() };
+            let mut reply = Reply { result: write.reply(&mut results), leader: leader.clone() };
             if is_limited && let Err(refusal) = &mut reply.result {
                 range_deletes::name_hold(cluster, refusal);
             }

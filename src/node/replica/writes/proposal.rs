@@ -24,15 +24,15 @@ use crate::state_machine::StateMachine;
 use crate::writes::pending::PendingWrite;
 use crate::writes::range_deletes;
 
-/// The form of a write request, and so of its answer.
+/// The form of a write request, and so of its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteKind {
     Single,
-    /// The commands get one answer. One entry contains the whole list, so a change of the leader can't split it.
+    /// The commands get one reply. One entry contains the whole list, so a change of the leader can't split it.
     List,
-    /// Each command gets its own answer.
+    /// Each command gets its own reply.
     WriteGroup,
-    /// The effects of a script, or of the scripts of a pipeline. Each command gets its own answer, but a limit refuses all or none.
+    /// The effects of a script, or of the scripts of a pipeline. Each command gets its own reply, but a limit refuses all or none.
     Scripts,
     /// A transaction that only deletes one range, before the leader has chosen its form. A write in a write group does not count,
     /// because the writes of a group share one entry.
@@ -225,7 +225,7 @@ impl Proposal {
     /// whole.
     ///
     /// Returns the refusal if no write is left. If a group keeps some writes, the refused writes get their errors later,
-    /// in the answer to the group.
+    /// in the reply to the group.
     pub fn judge(&mut self, mut refusal_of: impl FnMut(&[Command]) -> Option<Error>) -> Option<Error> {
         self.decode();
         if self.group.as_ref().is_none_or(|group| group.admission != GroupAdmission::EachWrite) {

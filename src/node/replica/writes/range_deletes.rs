@@ -1,7 +1,7 @@
 //! Lets a range delete that stands alone remove any number of keys. Pure; runs on the consensus thread.
 //!
 //! Clients send such a delete as a transaction, whose limit on keys is part of the log's format. The leader logs the
-//! instruction [`Instruction::Clear`] instead, like etcd's DeleteRange. The client gets the answer of a transaction.
+//! instruction [`Instruction::Clear`] instead, like etcd's DeleteRange. The client gets the reply of a transaction.
 //!
 //! A session recognizes a repeated write by its logged form. So the form must not depend on the number of keys, which
 //! the first copy changes, nor on which member leads.
@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use raftkv_api::{
-    Action, ActionResult, Answer, Command, CommandKind, Error, ErrorCode, Instruction, InstructionResult, Outcome,
+    Action, ActionResult, Command, CommandKind, Error, ErrorCode, Instruction, InstructionResult, Outcome, ReplyResult,
     Routine, Transaction, TransactionResult,
 };
 use raftkv_base::limits::MARKED_LEASES_LEVEL;
@@ -49,11 +49,11 @@ pub fn restore(command: &mut Command) {
     }
 }
 
-/// The answer to a command that [`lift_limit`] has changed.
+/// The reply to a command that [`lift_limit`] has changed.
 #[cold]
-pub fn answer(result: CommandResult) -> Answer {
-    let Outcome::Routine(routine) = reply::of_command(result)? else { return Err(Error::unexpected_answer()) };
-    let InstructionResult::Number(count) = routine.returned else { return Err(Error::unexpected_answer()) };
+pub fn reply(result: CommandResult) -> ReplyResult {
+    let Outcome::Routine(routine) = reply::of_command(result)? else { return Err(Error::unexpected_reply()) };
+    let InstructionResult::Number(count) = routine.returned else { return Err(Error::unexpected_reply()) };
     let results = vec![ActionResult::DeletedRange { count: count.unsigned_abs() }];
     Ok(Outcome::Transaction(Box::new(TransactionResult { revision: routine.revision, unmet: None, results })))
 }

@@ -1,7 +1,7 @@
 //! Recognises the retry of a large write whose first attempt is still in the log. Pure.
 //!
 //! On a narrow link, one entry can take longer than a request's timeout. A client with a session then repeats the write. With an entry
-//! of its own, each retry would wait behind all earlier attempts, and none would get its answer in time. So the retry takes over the
+//! of its own, each retry would wait behind all earlier attempts, and none would get its reply in time. So the retry takes over the
 //! place of the first attempt. The session would give both the same result.
 
 use bytes::Bytes;

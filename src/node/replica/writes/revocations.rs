@@ -1,13 +1,13 @@
-//! Holds the answer to the revocation of a lease until the keys of that lease are gone. Pure; runs on the consensus
+//! Holds the reply to the revocation of a lease until the keys of that lease are gone. Pure; runs on the consensus
 //! thread.
 //!
 //! The entry of the revocation deletes only some keys of a large lease. The leader's later entries for expiry delete
-//! the rest. The node that holds the answer only watches its own state, so it need not stay the leader.
+//! the rest. The node that holds the reply only watches its own state, so it need not stay the leader.
 //!
 //! A client may repeat its revocation, and then gets `lease_expired`. It takes this error as proof that the keys are
-//! gone, so the error waits too. At the deadline, both kinds of answers become `outcome_unknown`.
+//! gone, so the error waits too. At the deadline, both kinds of replies become `outcome_unknown`.
 
-use raftkv_api::Answer;
+use raftkv_api::ReplyResult;
 use raftkv_base::Moment;
 use raftkv_kv::{CommandResult, View};
 
@@ -39,19 +39,19 @@ impl PendingRevocations {
         self.held.push(HeldWrite { write, results });
     }
 
-    /// Removes the writes whose leases have no keys in `view`, and builds their answers.
-    pub fn take_complete(&mut self, view: View<'_>) -> Vec<(Recipient, Answer)> {
+    /// Removes the writes whose leases have no keys in `view`, and builds their replies.
+    pub fn take_complete(&mut self, view: View<'_>) -> Vec<(Recipient, ReplyResult)> {
         let complete = self.held.extract_if(.., |held| !held.write.awaits_keys(view));
-        let answer = |HeldWrite { write, mut results }| {
-            // A read at the revision of the answer must find none of the keys.
+        let reply = |HeldWrite { write, mut results }| {
+            // A read at the revision of the reply must find none of the keys.
             for (position, _) in &write.revoked_leases {
                 if let CommandResult::Lease { revision, .. } = &mut results[*position] {
                     *revision = view.revision();
                 }
             }
-            Some((write.recipient?, write.answer(results.into_iter())))
+            Some((write.recipient?, write.reply(results.into_iter())))
         };
-        complete.filter_map(answer).collect()
+        complete.filter_map(reply).collect()
     }
 
     /// Removes the recipients of the writes that have reached their deadline.

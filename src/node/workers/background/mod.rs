@@ -151,7 +151,7 @@ pub enum BackgroundEvent {
     FreeState(Frozen),
     /// From the wal: this snapshot is installed. Load its state.
     Installed(Snapshot),
-    /// Answer a client with [`ConsensusEvent::Answered`], which repeats the `number` of the request.
+    /// Answer a client with [`ConsensusEvent::Replied`], which repeats the `number` of the request.
     Request {
         number: u64,
         request: NodeRequest,
@@ -250,7 +250,7 @@ impl Background {
     }
 
     /// `images` has a random first number, and `reporter` knows the settings.
-    pub fn answering(self, images: Images, reporter: Reporter) -> Background {
+    pub fn replying_node(self, images: Images, reporter: Reporter) -> Background {
         Background { images, reporter, ..self }
     }
 
@@ -324,7 +324,7 @@ impl Background {
                 }
                 self.images.on_wrong_state(right_until, outbox);
             }
-            BackgroundEvent::Request { number, request } => self.answer(now, number, request, outbox)?,
+            BackgroundEvent::Request { number, request } => self.reply(now, number, request, outbox)?,
             BackgroundEvent::Stop => {}
         }
         self.plan_repair(now);
@@ -332,7 +332,7 @@ impl Background {
         Ok(())
     }
 
-    fn answer(
+    fn reply(
         &mut self,
         now: Moment,
         number: u64,
@@ -360,12 +360,12 @@ impl Background {
                 Outcome::Log(read.run(|lo, hi, bytes_max| self.reader.read(lo, hi, bytes_max).ok()))
             }
             NodeRequest::Slow { command, caller } => {
-                let list = self.slow_log.as_mut().map(|slow_log| slow_log.answer(command, caller));
+                let list = self.slow_log.as_mut().map(|slow_log| slow_log.reply(command, caller));
                 Outcome::Slow(Box::new(list.unwrap_or_else(|| SlowList::new(self.data_dir.node(), None, Vec::new()))))
             }
             NodeRequest::Report => Outcome::Report(Box::new(self.reporter.report(&self.data_dir, now))),
         };
-        outbox.to_consensus(ConsensusEvent::Answered { request: number, result: Ok(outcome) });
+        outbox.to_consensus(ConsensusEvent::Replied { request: number, result: Ok(outcome) });
         Ok(())
     }
 

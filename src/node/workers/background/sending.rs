@@ -25,7 +25,7 @@ const QUIET_AFTER: Duration = Duration::from_millis(200);
 #[derive(Debug)]
 pub(super) enum WantedPart {
     Snapshot(SnapshotRead),
-    /// Consensus asks only once, so each of these needs its answer.
+    /// Consensus asks only once, so each of these needs its reply.
     Log(Fetch),
 }
 

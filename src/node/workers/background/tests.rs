@@ -24,7 +24,7 @@ impl EventSink for Told {
     fn to_consensus(&mut self, event: ConsensusEvent) {
         match event {
             ConsensusEvent::SpaceShortage(shortage) => self.shortages.push(shortage),
-            ConsensusEvent::Answered { result: Err(error), .. } => self.refusals.push(error.code),
+            ConsensusEvent::Replied { result: Err(error), .. } => self.refusals.push(error.code),
             _ => {}
         }
     }

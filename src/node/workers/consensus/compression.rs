@@ -1,4 +1,4 @@
-//! Paces the compression of the history. It runs after a turn has passed its effects on, so no answer of that turn waits for it.
+//! Paces the compression of the history. It runs after a turn has passed its effects on, so no reply of that turn waits for it.
 //! Readers on other threads wait only while the store swaps the records.
 //!
 //! While the history is long, each written byte adds to a *debt* of bytes to compress. The same turn pays the debt, in

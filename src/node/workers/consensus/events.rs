@@ -41,8 +41,8 @@ pub enum ConsensusEvent {
     SnapshotWriting(bool),
     /// A snapshot for which clients may wait.
     SnapshotEnded(Box<EndedSnapshot>),
-    /// The answer to a [`BackgroundEvent::Request`](crate::background::BackgroundEvent::Request).
-    Answered {
+    /// The reply to a [`BackgroundEvent::Request`](crate::background::BackgroundEvent::Request).
+    Replied {
         request: u64,
         result: Result<Outcome, Error>,
     },

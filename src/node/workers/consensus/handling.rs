@@ -35,8 +35,8 @@ impl Consensus {
                 self.replica.on_writing(is_writing, &mut self.effects)
             }
             ConsensusEvent::SnapshotEnded(ended) => self.replica.on_snapshot_ended(&ended, &mut self.effects),
-            ConsensusEvent::Answered { request, result } => {
-                self.replica.on_answered(request, result, &mut self.effects);
+            ConsensusEvent::Replied { request, result } => {
+                self.replica.on_background_reply(request, result, &mut self.effects);
             }
             ConsensusEvent::PasswordResult(result) => self.replica.on_password_result(result),
             ConsensusEvent::ScriptResults(results) => self.replica.on_script_results(results, &mut self.effects),

@@ -220,7 +220,7 @@ impl Consensus {
             return AfterTurn::End(End::Stopped);
         }
         self.dispatch_effects(outbox);
-        // No answer waits for the steps below.
+        // No reply waits for the steps below.
         if kind == TurnKind::Tick {
             self.report_trim(outbox);
         }
@@ -388,13 +388,13 @@ impl Consensus {
         }
     }
 
-    /// Measures the stages of this turn, and writes into each answer the time at which it was ready.
+    /// Measures the stages of this turn, and writes into each reply the time at which it was ready.
     fn measure(&mut self, now: Moment) {
         let Effects { raft, net, .. } = &mut self.effects;
         self.meter.on_persist(now, &raft.persists);
-        let has_answers = net.iter().any(|event| matches!(event, ToNet::Reply { .. }));
-        let at = self.meter.end_turn(now, self.replica.applied(), &mut raft.acked, has_answers);
-        if has_answers && at > Moment::ZERO {
+        let has_replies = net.iter().any(|event| matches!(event, ToNet::Reply { .. }));
+        let at = self.meter.end_turn(now, self.replica.applied(), &mut raft.acked, has_replies);
+        if has_replies && at > Moment::ZERO {
             for event in net {
                 if let ToNet::Reply { ready, .. } = event {
                     *ready = at;

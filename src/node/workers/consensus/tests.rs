@@ -107,9 +107,9 @@ fn a_promise_counts_from_the_time_at_which_its_heartbeat_was_taken() {
         ToNet::Send { message } => Some(&message.body),
         _ => None,
     });
-    let answers: Vec<&Body> = sent_on.collect();
+    let replies: Vec<&Body> = sent_on.collect();
     let granted = |body: &&Body| matches!(body, Body::PreVoteReply { granted: true, .. });
-    assert!(answers.len() == 2 && !answers.iter().any(granted), "{answers:?}");
+    assert!(replies.len() == 2 && !replies.iter().any(granted), "{replies:?}");
 }
 
 /// A follower of node 2 that has applied the first entry.
@@ -257,8 +257,8 @@ fn a_confirmed_read_does_not_time_out_during_a_pause() {
     });
     let confirmation = from_peer(2, Body::ReadIndexReply { token: token.unwrap(), index: LogIndex(1) });
     consensus.turn(|| now + Duration::from_secs(60), std::iter::once(confirmation), &mut sent);
-    let is_answered = |event: &ToNet| matches!(event, ToNet::Reply { reply, .. } if reply.result.is_ok());
-    assert!(sent.net.iter().any(is_answered), "{:?}", sent.net);
+    let has_reply = |event: &ToNet| matches!(event, ToNet::Reply { reply, .. } if reply.result.is_ok());
+    assert!(sent.net.iter().any(has_reply), "{:?}", sent.net);
 }
 
 const TICK: Duration = Duration::from_millis(10);
@@ -274,7 +274,7 @@ fn lead_until(consensus: &mut Consensus, end: Moment) -> (Vec<Moment>, Vec<(Mome
         consensus.turn(|| now, std::iter::empty(), &mut sent);
         for event in sent.net {
             let ToNet::Send { message } = event else { continue };
-            let answer = match &message.body {
+            let reply = match &message.body {
                 Body::Heartbeat { round, .. } => {
                     let space = Space::Plenty;
                     Body::HeartbeatReply { round: *round, digest: None, space, promise_ms: 0, memory: space }
@@ -285,10 +285,10 @@ fn lead_until(consensus: &mut Consensus, end: Moment) -> (Vec<Moment>, Vec<(Mome
                 _ => continue,
             };
             let from = message.to.get();
-            let answer =
-                Message { from: node(from), to: node(1), instance: instance(from), term: message.term, body: answer };
-            let answer = ConsensusEvent::FromNet(FromNet::Raft { message: answer });
-            consensus.turn(|| now, std::iter::once(answer), &mut Sent::default());
+            let reply =
+                Message { from: node(from), to: node(1), instance: instance(from), term: message.term, body: reply };
+            let reply = ConsensusEvent::FromNet(FromNet::Raft { message: reply });
+            consensus.turn(|| now, std::iter::once(reply), &mut Sent::default());
             messages.push((now, message.body));
         }
     }

@@ -2,7 +2,7 @@
 //! same way as any other. Without an open trace, the thread does not call it.
 //!
 //! A follower asks the leader to trace a forwarded request, with a note before the request. The leader sends its spans in a
-//! note before the answer. An older leader gets no such note, and its part stays one span.
+//! note before the reply. An older leader gets no such note, and its part stays one span.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -133,7 +133,7 @@ impl Tracer {
         }
     }
 
-    /// `done`: the time at which the answers of this turn were ready, or zero.
+    /// `done`: the time at which the replies of this turn were ready, or zero.
     #[cold]
     pub fn end_turn(&mut self, now: Moment, done: Moment, replica: &Replica, effects: &mut Effects) {
         let done = if done == Moment::ZERO { self.stages.now() } else { done };
@@ -187,12 +187,12 @@ impl OpenTrace {
         self.timeline.spans.push(Span::new(self.node, kind, peer, from.since(self.arrived), to.since(from)));
     }
 
-    /// Ends the span of the present step. The step after the answer is [`TraceStep::Taken`].
+    /// Ends the span of the present step. The step after the reply is [`TraceStep::Taken`].
     fn begin_step(&mut self, next: TraceStep, now: Moment) {
-        let is_answered = matches!(next, TraceStep::Taken);
+        let has_reply = matches!(next, TraceStep::Taken);
         let since = std::mem::replace(&mut self.since, now);
         match std::mem::replace(&mut self.step, next) {
-            TraceStep::Taken if is_answered => self.add(SpanKind::Consensus, None, since, now),
+            TraceStep::Taken if has_reply => self.add(SpanKind::Consensus, None, since, now),
             TraceStep::Taken if since < now => self.add(SpanKind::Held, None, since, now),
             TraceStep::Taken => {}
             TraceStep::Forwarded { to, at_leader, .. } => {
@@ -205,8 +205,8 @@ impl OpenTrace {
     }
 
     /// The clocks of two nodes can't be compared. So this assumes that both directions of the link took the same time.
-    fn add_leader(&mut self, at_leader: Timeline, sent: Moment, answered: Moment) {
-        let start = sent.since(self.arrived) + answered.since(sent).saturating_sub(at_leader.took) / 2;
+    fn add_leader(&mut self, at_leader: Timeline, sent: Moment, replied: Moment) {
+        let start = sent.since(self.arrived) + replied.since(sent).saturating_sub(at_leader.took) / 2;
         for mut span in at_leader.spans {
             span.start = span.start.saturating_add(start);
             self.timeline.spans.push(span);

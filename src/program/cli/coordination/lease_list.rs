@@ -52,7 +52,7 @@ fn ask(client: &mut Client, after: LeaseId) -> Result<LeasePage, Error> {
     {
         return Ok(*page);
     }
-    Err(Error::Refused(api::Error::unexpected_answer()))
+    Err(Error::Refused(api::Error::unexpected_reply()))
 }
 
 fn sentence(error: &Error) -> String {

@@ -125,6 +125,6 @@ fn write(client: &mut Client, plan: &ImportPlan) -> Result<Revision, Failure> {
                            run it again to see the new differences";
             Err(Failure { exit: Exit::Unmet, ..Failure::new("changed", message) })
         }
-        _ => Err(Error::Refused(raftkv_api::Error::unexpected_answer()).into()),
+        _ => Err(Error::Refused(raftkv_api::Error::unexpected_reply()).into()),
     }
 }

@@ -27,7 +27,7 @@ use crate::failure::{Failure, run_interruptible};
 use crate::keys::single::bytes;
 
 fn unexpected() -> Error {
-    Error::Refused(api::Error::unexpected_answer())
+    Error::Refused(api::Error::unexpected_reply())
 }
 
 pub(crate) fn run(client: &mut Client, root: Instruction) -> Result<RoutineResult, Error> {

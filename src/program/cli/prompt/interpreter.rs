@@ -151,7 +151,7 @@ impl Printer {
     }
 
     /// An unmet condition is an answer, like an absent key. Its explanation goes to standard error.
-    pub fn answer_to(
+    pub fn reply_to(
         &mut self,
         request: &Request,
         form: LineForm,
@@ -282,7 +282,7 @@ impl PromptInterpreter {
             LineCommand::Request { request: Request::Login(credentials), .. } => self.log_in(*credentials, out),
             LineCommand::Request { request, read_by, form } => {
                 let answer = self.reading_by(read_by, |interpreter| interpreter.client.call(&request));
-                self.printer.answer_to(&request, form, answer, out)
+                self.printer.reply_to(&request, form, answer, out)
             }
             LineCommand::Scan { scan, read_by } => self.reading_by(read_by, |interpreter| interpreter.scan(scan, out)),
             LineCommand::ListAll { prefix, after, limit, read_by } => {

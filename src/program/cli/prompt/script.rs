@@ -354,7 +354,7 @@ impl Group {
         let Item { line, asked } = self.items.pop_front().expect("each request has one answer");
         printer.line = Some(line);
         match asked {
-            PendingLine::Request(request, form) => printer.answer_to(&request, form, answer, out),
+            PendingLine::Request(request, form) => printer.reply_to(&request, form, answer, out),
             _ => printer.answer(answer, out),
         }
     }

@@ -45,7 +45,7 @@ use crate::redirection::{self, should_redirect};
 use crate::returning_calls::Fingerprint;
 use crate::snapshot;
 use crate::status::CallError;
-use crate::step::{Answer, CallIo, Context, HandlerStep, StepResult, Then, WakeOn};
+use crate::step::{CallIo, Context, HandlerStep, ReplyResult, StepResult, Then, WakeOn};
 
 /// A handler may yield to other calls. It then resumes only when its unsent output is below this size.
 pub(crate) const OUTPUT_BYTES_TARGET: usize = 128 * 1024;
@@ -189,9 +189,9 @@ impl Call {
         self.io.has_input_ended = true;
     }
 
-    pub fn on_answer(&mut self, part: u16, answer: Answer) {
+    pub fn on_reply(&mut self, part: u16, answer: ReplyResult) {
         if let CallState::Asking(pending) = &mut self.state {
-            pending.on_answer(part, answer);
+            pending.on_reply(part, answer);
         }
     }
 
@@ -287,12 +287,12 @@ impl Call {
     }
 
     pub fn held_bytes(&self) -> usize {
-        size_of::<Call>() + self.input_bytes + self.io.gathered_bytes + self.answer_bytes()
+        size_of::<Call>() + self.input_bytes + self.io.gathered_bytes + self.reply_bytes()
     }
 
     /// The part of [`Call::held_bytes`] for responses.
     #[inline]
-    pub fn answer_bytes(&self) -> usize {
+    pub fn reply_bytes(&self) -> usize {
         self.io.collected_bytes + self.io.out.capacity()
     }
 

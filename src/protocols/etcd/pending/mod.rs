@@ -9,7 +9,7 @@
 mod overtaking;
 
 use raftkv_api::access::Caller;
-use raftkv_api::{Answer, ErrorCode, Outcome, Request};
+use raftkv_api::{ErrorCode, Outcome, ReplyResult, Request};
 use raftkv_base::Moment;
 
 pub(crate) use self::overtaking::KeepAliveBatch;
@@ -36,7 +36,7 @@ pub(crate) struct PendingRequests {
 
 pub(crate) struct SentRequest {
     request: Request,
-    answer: Option<Answer>,
+    answer: Option<ReplyResult>,
 }
 
 impl SentRequest {
@@ -57,7 +57,7 @@ impl SentRequest {
 
 /// The handler's next step, which takes the answers.
 pub(crate) enum Resumption {
-    One(Then<Answer>),
+    One(Then<ReplyResult>),
     KeepAlives(Box<KeepAliveBatch>),
 }
 
@@ -126,7 +126,7 @@ impl PendingRequests {
     }
 
     #[inline]
-    pub fn on_answer(&mut self, part: u16, answer: Answer) {
+    pub fn on_reply(&mut self, part: u16, answer: ReplyResult) {
         if let Some(sent) = self.parts.get_mut(usize::from(part))
             && sent.answer.is_none()
         {

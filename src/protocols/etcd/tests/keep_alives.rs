@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftkv_api::Answer;
+use raftkv_api::ReplyResult;
 
 use super::node::{Caller, Follower};
 use super::{LEASE, node_with_lease};
@@ -23,7 +23,7 @@ fn blocked_stream() -> (Follower, Caller) {
 }
 
 /// Takes the blocked request out of the scheduler's queue, and returns its later answer.
-fn admit(node: &mut Follower) -> Answer {
+fn admit(node: &mut Follower) -> ReplyResult {
     let (request, _) = node.queued.pop().expect("a keep-alive waits");
     Ok(node.write(request))
 }
@@ -45,7 +45,7 @@ fn responses_keep_their_order_behind_a_short_write() {
     stream.call.on_sweep(&mut node);
     node.run(&mut stream);
     assert_eq!(responded(&mut stream), [0; 0]);
-    stream.call.on_answer(0, admit(&mut node));
+    stream.call.on_reply(0, admit(&mut node));
     node.run(&mut stream);
     assert_eq!(responded(&mut stream), [BLOCKED, LEASE]);
 }
@@ -60,7 +60,7 @@ fn later_keep_alives_overtake_a_blocked_one_and_each_gets_one_response() {
         sweep(&mut node, &mut stream);
         assert_eq!(responded(&mut stream), [LEASE; 2]);
     }
-    stream.call.on_answer(0, late_answer);
+    stream.call.on_reply(0, late_answer);
     node.send(&mut stream, &KEEP);
     assert_eq!((responded(&mut stream), stream.end), (vec![BLOCKED, LEASE], None));
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Buf;
 use prost::Message;
 use raftkv_api::access::{AccessMode, Identity, Secret};
-use raftkv_api::{Answer, Command, CommandKind, Error, ErrorCode, Leader, Outcome, Request, Status, access};
+use raftkv_api::{Command, CommandKind, Error, ErrorCode, Leader, Outcome, ReplyResult, Request, Status, access};
 use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
 use raftkv_base::{ClusterId, Members, Moment, NodeId, Revision, Role};
 use raftkv_interthread::call_limits::CallLimits;
@@ -156,7 +156,7 @@ impl Follower {
     pub fn run(&mut self, caller: &mut Caller) {
         for _ in 0..RUNS_MAX {
             if let Some(answer) = self.answer_poll() {
-                caller.call.on_answer(0, answer);
+                caller.call.on_reply(0, answer);
             }
             if !caller.call.is_ready() {
                 return;
@@ -224,7 +224,7 @@ impl Follower {
         }
     }
 
-    fn answer_poll(&mut self) -> Option<Answer> {
+    fn answer_poll(&mut self) -> Option<ReplyResult> {
         let Some(Request::Changes(poll)) = &self.poll else { return None };
         let revision = self.own.view().revision();
         let quiet_after = poll.set.and_then(|set| self.watch_index.lock().follow(set, revision, EngineId(0)));
@@ -420,7 +420,7 @@ impl CallHost for Follower {
         None
     }
 
-    fn check_users_confirmed(&self, answer: Answer) -> Result<(), Error> {
+    fn check_users_confirmed(&self, answer: ReplyResult) -> Result<(), Error> {
         answer.map(drop)
     }
 
@@ -464,7 +464,7 @@ impl CallHost for Follower {
         std::mem::take(&mut self.queued).len()
     }
 
-    fn ask(&mut self, _: u16, _: access::Caller, request: Request, deadline: Option<Moment>) -> Option<Answer> {
+    fn ask(&mut self, _: u16, _: access::Caller, request: Request, deadline: Option<Moment>) -> Option<ReplyResult> {
         self.asked_writes += usize::from(request.is_write());
         if self.is_overloaded && request.is_write() {
             self.queued.push((request, deadline));

@@ -47,7 +47,7 @@ fn a_queued_write_is_dropped_at_its_deadline() {
 fn a_write_that_the_scheduler_drops_has_exceeded_its_deadline() {
     let (mut node, mut caller) = queue_put(Dialect::Grpc);
     node.now = node.queued.remove(0).1.unwrap();
-    caller.call.on_answer(0, Err(Error::new(ErrorCode::Timeout, "")));
+    caller.call.on_reply(0, Err(Error::new(ErrorCode::Timeout, "")));
     node.run(&mut caller);
     assert_eq!(caller.end.unwrap().unwrap_err().code, Code::DeadlineExceeded);
 }
@@ -86,7 +86,7 @@ fn the_time_for_retries_begins_after_the_wait_for_the_scheduler() {
         assert_eq!(sweep_after(TIMEOUT / 2, &mut node, &mut caller), None);
         node.queued.clear();
         node.is_overloaded = false;
-        caller.call.on_answer(0, Err(Error::new(ErrorCode::NoLeader, "")));
+        caller.call.on_reply(0, Err(Error::new(ErrorCode::NoLeader, "")));
         node.pass(Duration::from_secs(refused_after_s), &mut caller);
         node.pass(Duration::from_millis(10), &mut caller);
         assert_eq!(caller.end.unwrap().is_ok(), is_retried);
@@ -108,7 +108,7 @@ fn the_clean_up_of_a_lock_follows_its_put_and_is_never_dropped() {
     let (admitted, _) = node.queued.remove(0);
     assert_eq!(sweep_after(TIMEOUT, &mut node, &mut caller), None);
     assert!(node.queued.is_empty());
-    caller.call.on_answer(0, Ok(node.write(admitted)));
+    caller.call.on_reply(0, Ok(node.write(admitted)));
     assert_eq!(sweep_after(TIMEOUT, &mut node, &mut caller), Some(Code::Unavailable));
     caller.call.on_sweep(&mut node);
     caller.call.cancel(&mut node);

@@ -30,7 +30,7 @@ fn a_large_read_holds_no_memory_while_it_waits_for_it() {
         let request = RangeRequest { key: "k".into(), range_end: range_end.into(), ..Default::default() };
         let mut caller = node.begin("/etcdserverpb.KV/Range", &request);
         node.pass(WAIT, &mut caller);
-        assert!(caller.end.is_none() && caller.call.answer_bytes() < 100, "{}", caller.call.answer_bytes());
+        assert!(caller.end.is_none() && caller.call.reply_bytes() < 100, "{}", caller.call.reply_bytes());
         node.free_bytes = usize::MAX;
         node.pass(WAIT, &mut caller);
         assert_eq!(caller.receive::<RangeResponse>().unwrap().kvs[0].value.len(), 20_000);

@@ -45,7 +45,7 @@ use crate::methods::take_only_message;
 use crate::range::require_key;
 use crate::state::{SlicedRead, await_applied, confirm_revision, read_once};
 use crate::status::CallError;
-use crate::step::{Answer, Context, HandlerStep, StepResult, ask, decode};
+use crate::step::{Context, HandlerStep, ReplyResult, StepResult, ask, decode};
 
 /// Takes the only request of the call, and checks it against the operator's limit for writes.
 #[inline]
@@ -71,7 +71,7 @@ pub(crate) fn put(cx: &mut Context<'_>) -> StepResult {
     ask(Request::Write(Operation::Put { key: request.key, value: request.value }), on_put_result)
 }
 
-fn on_put_result(answer: Answer, cx: &mut Context<'_>) -> StepResult {
+fn on_put_result(answer: ReplyResult, cx: &mut Context<'_>) -> StepResult {
     let Outcome::Put { revision } = answer? else { return Err(CallError::unexpected()) };
     await_applied(revision, cx, move |(), cx| respond_to_put(revision, cx))
 }
@@ -113,8 +113,8 @@ fn begin(request: OperationRequest, cx: &mut Context<'_>) -> StepResult {
 ///
 /// | step | waits for | next step |
 /// |---|---|---|
-/// | `submit` | the result from consensus | `on_answer` |
-/// | `on_answer` | this node to apply the result | `respond`; `submit` for older members; `compare_in_slices` |
+/// | `submit` | the result from consensus | `on_reply` |
+/// | `on_reply` | this node to apply the result | `respond`; `submit` for older members; `compare_in_slices` |
 /// | `run_locally` | the node's own state | `respond`; `read_in_slices` |
 /// | `compare_in_slices` | a confirmation, if the plan only reads | `read_in_slices`; `submit` if the plan writes |
 /// | `read_in_slices` | the slices of the comparisons | `respond`; itself after a trim |
@@ -186,10 +186,10 @@ impl TxnCall {
     fn submit(self) -> StepResult {
         let request = compare_and_swap::translate(&self.plan)
             .unwrap_or_else(|| routine::translate(&self.plan, self.instructions, self.event_order));
-        ask(request, |answer, cx| self.on_answer(answer, cx))
+        ask(request, |answer, cx| self.on_reply(answer, cx))
     }
 
-    fn on_answer(self, answer: Answer, cx: &mut Context<'_>) -> StepResult {
+    fn on_reply(self, answer: ReplyResult, cx: &mut Context<'_>) -> StepResult {
         let outcome = match answer {
             Ok(Outcome::Transaction(result)) => {
                 TxnOutcome::from_compare_and_swap(self.plan.root(), &result, cx.home())?

@@ -32,7 +32,7 @@ use raftkv_api::{
     CloseReason, Error, ErrorCode, Expiry, Instruction, Operation, Outcome, ReadBy, Reply, Request, SimpleRead,
     SimpleRequest,
 };
-use raftkv_wire::protocol::{AnswerLength, AnswerRemainder, Next, PendingAnswers, Protocol};
+use raftkv_wire::protocol::{Next, PendingReplies, Protocol, ReplyLength, ReplyRemainder};
 use raftkv_wire::subscribers::TopicKind;
 use smallvec::SmallVec;
 
@@ -73,7 +73,7 @@ pub struct Resp {
     reader: WordReader,
     multi: Multi,
     /// The commands that wait for an answer. Each keeps its version of RESP, because a later `HELLO` may change that.
-    open: PendingAnswers<(PendingCommand, RespVersion)>,
+    open: PendingReplies<(PendingCommand, RespVersion)>,
     /// The memory of the commands in `open`.
     pending_bytes: usize,
     /// The next request of a command that needs several.
@@ -122,7 +122,7 @@ impl Resp {
             version: RespVersion::Two,
             reader: WordReader::default(),
             multi: Multi::default(),
-            open: PendingAnswers::default(),
+            open: PendingReplies::default(),
             pending_bytes: 0,
             follow_up: None,
             listing_bytes: 0,
@@ -278,7 +278,7 @@ impl Resp {
     }
 
     fn answer_now(&self, answer: &RespValue) -> Next {
-        Next::Answer(answer.encoded(self.version).freeze())
+        Next::Reply(answer.encoded(self.version).freeze())
     }
 
     /// Sends `request` to the node. `awaited` turns the reply into the command's answer.
@@ -286,7 +286,7 @@ impl Resp {
         request.check().map_err(|error| RespValue::from(&error))?;
         self.pending_bytes += awaited.held_bytes();
         self.open.push((awaited, self.version));
-        Ok(Next::Request { if_not_leading: ReadBy::Any.if_not_leading(&request), request, length: AnswerLength::Whole })
+        Ok(Next::Request { if_not_leading: ReadBy::Any.if_not_leading(&request), request, length: ReplyLength::Whole })
     }
 
     /// Whether the error comes from a stopping node, so that the connection closes in place of an answer.
@@ -312,16 +312,16 @@ impl Resp {
             return self.ask(request, awaited);
         }
         if self.must_reconnect {
-            return Ok(Next::Last { answer: Bytes::new(), reason: CloseReason::Finished });
+            return Ok(Next::Last { reply: Bytes::new(), reason: CloseReason::Finished });
         }
         let words = self.take_words(input);
         match words {
             Ok(None) => Ok(Next::Incomplete),
-            Ok(Some(words)) if words.is_empty() => Ok(Next::Answer(Bytes::new())),
+            Ok(Some(words)) if words.is_empty() => Ok(Next::Reply(Bytes::new())),
             Ok(Some(words)) => self.on_command(&words),
             Err(why) => {
                 let answer = RespValue::error(format_args!("Protocol error: {why}")).encoded(self.version).freeze();
-                Ok(Next::Last { answer, reason: CloseReason::BadFrame })
+                Ok(Next::Last { reply: answer, reason: CloseReason::BadFrame })
             }
         }
     }
@@ -329,7 +329,7 @@ impl Resp {
     /// Answers a command that has paused the connection, or a login. An arm returns `Ok(None)` if another request
     /// follows, or if it has written the answer itself.
     #[inline(never)]
-    fn answer_paused(&mut self, awaited: PendingCommand, reply: &Reply, out: &mut BytesMut) -> AnswerRemainder {
+    fn answer_paused(&mut self, awaited: PendingCommand, reply: &Reply, out: &mut BytesMut) -> ReplyRemainder {
         let outcome: Result<&Outcome, RespValue> = reply.result.as_ref().map_err(RespValue::from);
         let answer = match awaited {
             PendingCommand::Shaped(_) | PendingCommand::KnownScript => unreachable!("it pauses nothing"),
@@ -346,7 +346,7 @@ impl Resp {
             PendingCommand::Selection(selection) => match &reply.result {
                 // After an error, some clients go on in their old database, and would write there. After a closed connection,
                 // they connect and select again.
-                Err(error) if is_transient(error.code) => return AnswerRemainder::Close,
+                Err(error) if is_transient(error.code) => return ReplyRemainder::Close,
                 Err(error) if error.code == ErrorCode::PermissionDenied => Err(RespValue::Error(
                     "NOPERM the user lacks the rights for the databases 1 to 15; see raftkv manual redis".into(),
                 )),
@@ -369,7 +369,7 @@ impl Resp {
         if let Ok(Some(answer)) | Err(answer) = answer {
             answer.write(self.version, out);
         }
-        AnswerRemainder::Nothing
+        ReplyRemainder::Nothing
     }
 }
 
@@ -422,7 +422,7 @@ impl Protocol for Resp {
         self.open.push((PendingCommand::Shaped(AnswerShape::Plain), self.version));
     }
 
-    fn answer_simple(&mut self, _: u64, read: &SimpleRead<'_>, out: &mut BytesMut) {
+    fn reply_to_simple(&mut self, _: u64, read: &SimpleRead<'_>, out: &mut BytesMut) {
         self.reader.restart();
         match read.record {
             Some(record) => value::write_bulk(record.value(), out),
@@ -430,9 +430,9 @@ impl Protocol for Resp {
         }
     }
 
-    fn answer(&mut self, reply: &Reply, out: &mut BytesMut) -> AnswerRemainder {
+    fn reply(&mut self, reply: &Reply, out: &mut BytesMut) -> ReplyRemainder {
         if reply.result.as_ref().is_err_and(|error| self.is_caused_by_stop(error.code)) {
-            return AnswerRemainder::Close;
+            return ReplyRemainder::Close;
         }
         let (awaited, version) = self.open.take_oldest();
         self.pending_bytes -= awaited.held_bytes();
@@ -440,7 +440,7 @@ impl Protocol for Resp {
             PendingCommand::Shaped(shape) => shape,
             PendingCommand::KnownScript => {
                 scripts::write_answer(&reply.result, version, out);
-                return AnswerRemainder::Nothing;
+                return ReplyRemainder::Nothing;
             }
             awaited => return self.answer_paused(awaited, reply, out),
         };
@@ -449,6 +449,6 @@ impl Protocol for Resp {
             Err(error) => RespValue::from(error),
         };
         answer.write(version, out);
-        AnswerRemainder::Nothing
+        ReplyRemainder::Nothing
     }
 }

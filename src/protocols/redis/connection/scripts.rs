@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use raftkv_api::redis::{ScriptCall, ScriptForm};
-use raftkv_api::{Answer, Outcome, Request, sentences};
+use raftkv_api::{Outcome, ReplyResult, Request, sentences};
 use raftkv_base::Revision;
 
 use super::multi::Queued;
@@ -120,7 +120,7 @@ impl PendingCall {
 }
 
 /// Writes the answer to a [`PendingCommand::KnownScript`].
-pub fn write_answer(result: &Answer, version: RespVersion, out: &mut BytesMut) {
+pub fn write_answer(result: &ReplyResult, version: RespVersion, out: &mut BytesMut) {
     match result {
         Ok(Outcome::Script(answer)) => out.extend_from_slice(answer),
         Ok(_) => RespValue::unexpected().write(version, out),

@@ -46,5 +46,5 @@ pub fn check_name(name: &Bytes) -> Result<Option<Bytes>, RespValue> {
 }
 
 pub fn quit(resp: &mut Resp, _: &[Bytes]) -> HandlerResult {
-    Ok(Next::Last { answer: RespValue::OK.encoded(resp.version).freeze(), reason: CloseReason::Finished })
+    Ok(Next::Last { reply: RespValue::OK.encoded(resp.version).freeze(), reason: CloseReason::Finished })
 }

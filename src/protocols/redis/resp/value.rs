@@ -80,7 +80,7 @@ impl RespValue {
     }
 
     pub fn unexpected() -> RespValue {
-        (&Error::unexpected_answer()).into()
+        (&Error::unexpected_reply()).into()
     }
 
     pub fn encoded(&self, version: RespVersion) -> BytesMut {

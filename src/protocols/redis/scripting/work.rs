@@ -177,7 +177,7 @@ struct ScriptRun<'a> {
 /// The results of a pipeline share one log entry and one reply. Only its first script may be large.
 #[derive(Default)]
 struct PipelineSize {
-    answers_bytes: usize,
+    replies_bytes: usize,
     effects_bytes: usize,
     keys: usize,
 }
@@ -194,7 +194,7 @@ impl PipelineSize {
     }
 
     fn add_answer(&mut self, answer: &Bytes) -> &mut PipelineSize {
-        self.answers_bytes += answer.len();
+        self.replies_bytes += answer.len();
         self
     }
 
@@ -205,7 +205,7 @@ impl PipelineSize {
     }
 
     fn fits(&self) -> bool {
-        self.answers_bytes <= SMALL_CLIENT_BYTES
+        self.replies_bytes <= SMALL_CLIENT_BYTES
             && self.effects_bytes <= BATCH_BYTES_MAX
             && self.keys <= TRANSACTION_KEYS_MAX
     }

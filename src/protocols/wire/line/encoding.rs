@@ -26,7 +26,7 @@ pub fn looks_wide(start: &[u8]) -> bool {
     has_mark || matches!(start, [0, b' '..=b'~', 0, b' '..=b'~', 0, ..])
 }
 
-/// The answer to text in UTF-16 or UTF-32.
+/// The reply to text in UTF-16 or UTF-32.
 pub fn too_wide() -> Error {
     bad_arguments(
         "the text is UTF-16 or UTF-32, but a node reads UTF-8; nothing was done: save the text as UTF-8, or send it with \

@@ -1,7 +1,7 @@
-//! The line protocol, as a person types it: one command a line, and its answer. The net thread and the command line
+//! The line protocol, as a person types it: one command a line, and its reply. The net thread and the command line
 //! call it.
 //!
-//! A line is a verb in any case, then words with spaces between them. An answer is one line. The answers to LIST, SCAN,
+//! A line is a verb in any case, then words with spaces between them. A reply is one line. The replies to LIST, SCAN,
 //! COMMIT and STATUS have several lines and end in `END`; so does HELP.
 //!
 //! | file | job |
@@ -9,16 +9,15 @@
 //! | `commands.rs` | reads a line as a command, and writes the line of a `PUT` |
 //! | `front.rs`, `ranges.rs`, `words.rs` | the words before a verb; the arguments for many keys; single words |
 //! | `leases.rs` | times to live, and the commands of leases |
-//! | `history.rs` | the line `HISTORY`, and its answer |
+//! | `history.rs` | the line `HISTORY`, and its reply |
 //! | `reader.rs` | collects the lines of a transaction |
-//! | `answers.rs` | writes an answer |
+//! | `replies.rs` | writes a reply |
 //! | `timelines.rs` | writes the timelines after `TRACE` |
 //! | `describe.rs` | conditions and transactions as text for people |
 //! | `encoding.rs` | byte-order marks, UTF-16 and line ends, as editors save them |
 //! | `foreign.rs` | commands of other stores that people type out of habit |
 //! | `simple` | finds the simple requests |
 
-mod answers;
 mod commands;
 mod describe;
 mod encoding;
@@ -28,11 +27,11 @@ mod history;
 mod leases;
 mod ranges;
 mod reader;
+mod replies;
 mod simple;
 mod timelines;
 mod words;
 
-pub use answers::{LineForm, write_change, write_found, write_reply, write_reply_as};
 pub use commands::{HELP, LineCommand, looks_like_http, parse_line, write_put};
 pub use describe::{describe_lease, describe_transaction, describe_unmet};
 pub use encoding::{BYTE_ORDER_MARK, check_returns, looks_wide, too_wide, without_mark};
@@ -43,5 +42,6 @@ pub use raftkv_api::quoting::{
 };
 pub use ranges::{Selection, prefix_to_delete, range_between};
 pub use reader::LineReader;
+pub use replies::{LineForm, write_change, write_found, write_reply, write_reply_as};
 pub use simple::simple_line;
 pub use timelines::timelines_text;

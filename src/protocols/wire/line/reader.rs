@@ -12,16 +12,16 @@
 //! | open, refused | `QUIT`, or the end of the input | | an error |
 //! | open, refused | any other | refused | none |
 //!
-//! So a transaction gets exactly one answer, and none of its lines ever runs alone.
+//! So a transaction gets exactly one reply, and none of its lines ever runs alone.
 
 use raftkv_api as api;
 use raftkv_api::{Action, Condition, Error, ErrorCode, PagedScan, ReadBy, Request, ScanContent, Transaction, WriteId};
 
-use super::answers::LineForm;
 use super::commands::{LineCommand, checked, parse_line};
 use super::encoding::without_mark;
 use super::front::{Modifiers, take_expected};
 use super::ranges::Selection;
+use super::replies::LineForm;
 use super::words::{shown, take_verb};
 use raftkv_api::quoting::{bad_arguments, take_word};
 

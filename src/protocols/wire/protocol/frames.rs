@@ -5,14 +5,14 @@ use bytes::{Bytes, BytesMut};
 use raftkv_api::{CloseReason, Error, ErrorCode, IfNotLeading, Reply, Request, SimpleRead, SimpleRequest};
 use raftkv_base::NodeId;
 
-use super::{AnswerLength, AnswerRemainder, Next, PendingAnswers, Protocol};
+use super::{Next, PendingReplies, Protocol, ReplyLength, ReplyRemainder};
 use crate::{ClientRequest, CompoundRequest, Style, input};
 
 #[derive(Debug)]
 pub struct Frames {
-    /// The id of this node. Each answer contains it.
-    answering: NodeId,
-    open: PendingAnswers<PendingFrame>,
+    /// The id of this node. Each reply contains it.
+    replying_node: NodeId,
+    open: PendingReplies<PendingFrame>,
 }
 
 #[derive(Debug)]
@@ -24,7 +24,7 @@ struct PendingFrame {
 #[derive(Debug)]
 enum FrameForm {
     Typed,
-    /// The answer has the form that legacy clients expect.
+    /// The reply has the form that legacy clients expect.
     Legacy,
     /// A wrong command from a legacy client. Only a leader answers with this error, and other nodes answer that they
     /// don't lead. So the connection asks for the status in place of the command, to learn which node leads.
@@ -32,24 +32,24 @@ enum FrameForm {
 }
 
 impl Frames {
-    pub fn new(answering: NodeId) -> Frames {
-        Frames { answering, open: PendingAnswers::default() }
+    pub fn new(replying_node: NodeId) -> Frames {
+        Frames { replying_node, open: PendingReplies::default() }
     }
 
-    /// Opens the answer to a decoded frame, and returns the frame's request.
+    /// Opens the reply to a decoded frame, and returns the frame's request.
     pub fn on_request(&mut self, asked: ClientRequest) -> Next {
         let ClientRequest { id, style, if_not_leading, request } = asked;
         let (form, request, if_not_leading) = match (request, style) {
             (Ok(request), Style::Typed) => (FrameForm::Typed, request, if_not_leading),
             (Ok(request), Style::Legacy) => (FrameForm::Legacy, request, if_not_leading),
             (Err(error), Style::Legacy) => (FrameForm::Refused(Box::new(error)), Request::Status, IfNotLeading::Refuse),
-            (Err(error), Style::Typed) => return Next::Answer(refusal(self.answering, id, error)),
+            (Err(error), Style::Typed) => return Next::Reply(refusal(self.replying_node, id, error)),
         };
         self.open.push(PendingFrame { id, form });
-        Next::Request { request, if_not_leading, length: AnswerLength::Whole }
+        Next::Request { request, if_not_leading, length: ReplyLength::Whole }
     }
 
-    /// The memory of the open answers.
+    /// The memory of the open replies.
     #[inline]
     pub fn held_bytes(&self) -> usize {
         self.open.held_bytes()
@@ -70,7 +70,7 @@ impl Protocol for Frames {
         match input::take_with(input, crate::take_request) {
             Ok(None) => Next::Incomplete,
             Ok(Some(asked)) => self.on_request(asked),
-            Err(error) => Next::Last { answer: bad_frame(self.answering, error.0), reason: CloseReason::BadFrame },
+            Err(error) => Next::Last { reply: bad_frame(self.replying_node, error.0), reason: CloseReason::BadFrame },
         }
     }
 
@@ -90,41 +90,41 @@ impl Protocol for Frames {
         self.open.push(PendingFrame { id, form: FrameForm::Typed });
     }
 
-    fn answer_simple(&mut self, id: u64, read: &SimpleRead<'_>, out: &mut BytesMut) {
-        crate::encode_simple_read(id, read, self.answering, out);
+    fn reply_to_simple(&mut self, id: u64, read: &SimpleRead<'_>, out: &mut BytesMut) {
+        crate::encode_simple_read(id, read, self.replying_node, out);
     }
 
-    fn answer(&mut self, reply: &Reply, out: &mut BytesMut) -> AnswerRemainder {
+    fn reply(&mut self, reply: &Reply, out: &mut BytesMut) -> ReplyRemainder {
         let PendingFrame { id, form } = self.open.oldest();
         match form {
-            FrameForm::Typed => crate::encode_reply(*id, Style::Typed, reply, self.answering, out),
-            FrameForm::Legacy => crate::encode_reply(*id, Style::Legacy, reply, self.answering, out),
+            FrameForm::Typed => crate::encode_reply(*id, Style::Typed, reply, self.replying_node, out),
+            FrameForm::Legacy => crate::encode_reply(*id, Style::Legacy, reply, self.replying_node, out),
             FrameForm::Refused(error) => {
-                let reply = refusal_of_leader(error, reply, self.answering);
-                crate::encode_reply(*id, Style::Legacy, &reply, self.answering, out);
+                let reply = refusal_of_leader(error, reply, self.replying_node);
+                crate::encode_reply(*id, Style::Legacy, &reply, self.replying_node, out);
             }
         }
         self.open.close_oldest();
-        AnswerRemainder::Nothing
+        ReplyRemainder::Nothing
     }
 }
 
-/// The last answer after a malformed frame. The connection must end, because the start of the next frame is unknown. The
-/// answer has the id 0, because the id of the request is unknown too.
-pub fn bad_frame(answering: NodeId, why: String) -> Bytes {
+/// The last reply after a malformed frame. The connection must end, because the start of the next frame is unknown. The
+/// reply has the id 0, because the id of the request is unknown too.
+pub fn bad_frame(replying_node: NodeId, why: String) -> Bytes {
     log::debug!("net: {why}");
-    refusal(answering, 0, Error::new(ErrorCode::BadFrame, why))
+    refusal(replying_node, 0, Error::new(ErrorCode::BadFrame, why))
 }
 
-fn refusal(answering: NodeId, id: u64, error: Error) -> Bytes {
+fn refusal(replying_node: NodeId, id: u64, error: Error) -> Bytes {
     let mut out = BytesMut::new();
-    crate::encode_reply(id, Style::Typed, &Reply { result: Err(error), leader: None }, answering, &mut out);
+    crate::encode_reply(id, Style::Typed, &Reply { result: Err(error), leader: None }, replying_node, &mut out);
     out.freeze()
 }
 
-/// The answer to a wrong command from a legacy client: see [`FrameForm::Refused`]. `status` names the leader.
-fn refusal_of_leader(error: &Error, status: &Reply, answering: NodeId) -> Reply {
-    let leads = status.leader.as_ref().is_some_and(|leader| leader.id == answering);
+/// The reply to a wrong command from a legacy client: see [`FrameForm::Refused`]. `status` names the leader.
+fn refusal_of_leader(error: &Error, status: &Reply, replying_node: NodeId) -> Reply {
+    let leads = status.leader.as_ref().is_some_and(|leader| leader.id == replying_node);
     match &status.result {
         Ok(_) if leads => Reply { result: Err(error.clone()), leader: status.leader.clone() },
         Ok(_) => Reply::refused(ErrorCode::NotLeader, "this node does not lead", status.leader.clone()),

@@ -1,4 +1,4 @@
-//! One command a line. [`LineReader`] knows the commands; this file finds the lines, and keeps their open answers.
+//! One command a line. [`LineReader`] knows the commands; this file finds the lines, and keeps their open replies.
 
 use bytes::{Bytes, BytesMut};
 use raftkv_api::{
@@ -8,9 +8,9 @@ use raftkv_api::{
 use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::LINE_BYTES_MAX;
 
-use super::listing::{ListingCursor, PagedAnswer};
-use super::watching::WatchAnswer;
-use super::{AnswerLength, AnswerRemainder, Next, PendingAnswers, Protocol};
+use super::listing::{ListingCursor, PagedReply};
+use super::watching::WatchReply;
+use super::{Next, PendingReplies, Protocol, ReplyLength, ReplyRemainder};
 use crate::{LineCommand, LineForm, LineReader};
 
 #[derive(Debug)]
@@ -21,20 +21,20 @@ pub struct Lines {
     /// No line has been taken yet.
     is_first: bool,
     reader: LineReader,
-    /// The answers that wait for a reply of the node.
-    open: PendingAnswers<OpenAnswer>,
+    /// The replies that wait for a reply of the node.
+    open: PendingReplies<OpenReply>,
     /// Memory of the open listings and watches.
-    open_answers_bytes: usize,
+    open_replies_bytes: usize,
     traced: Option<Box<TracedLine>>,
 }
 
-/// A line with `TRACE` makes three requests, each after the answer to the one before.
+/// A line with `TRACE` makes three requests, each after the reply to the one before.
 ///
 /// | state | next request | next state |
 /// |---|---|---|
 /// | none | the beginning of the trace | `Waiting` |
 /// | `Waiting` | the line's own command | `Running` |
-/// | `Running` | the end of the trace, whose answer is the timeline | none |
+/// | `Running` | the end of the trace, whose reply is the timeline | none |
 #[derive(Debug)]
 enum TracedLine {
     Waiting(LineCommand),
@@ -42,12 +42,12 @@ enum TracedLine {
 }
 
 #[derive(Debug)]
-enum OpenAnswer {
-    /// The answer consists of one reply.
+enum OpenReply {
+    /// The reply consists of one reply.
     Whole(LineForm),
-    Paged(Box<PagedAnswer>),
-    Watch(Box<WatchAnswer>),
-    /// The beginning of a trace. The client sees no answer.
+    Paged(Box<PagedReply>),
+    Watch(Box<WatchReply>),
+    /// The beginning of a trace. The client sees no reply.
     Silent,
 }
 
@@ -59,8 +59,8 @@ impl Lines {
             scanned_bytes: 0,
             is_first: true,
             reader: LineReader::default(),
-            open: PendingAnswers::default(),
-            open_answers_bytes: 0,
+            open: PendingReplies::default(),
+            open_replies_bytes: 0,
             traced: None,
         }
     }
@@ -71,34 +71,34 @@ impl Lines {
         Some(BytesMut::from(&error(refused)[..]))
     }
 
-    /// Whether a traced line waits for an answer. The connection must not decode meanwhile.
+    /// Whether a traced line waits for a reply. The connection must not decode meanwhile.
     #[inline]
     pub fn is_paused(&self) -> bool {
         self.traced.is_some() && self.open.newest().is_some()
     }
 
-    /// Whether the newest open answer is a watch that no later command has ended.
+    /// Whether the newest open reply is a watch that no later command has ended.
     #[inline]
     pub fn is_watching(&self) -> bool {
-        matches!(self.open.newest(), Some(OpenAnswer::Watch(watch)) if !watch.is_ending())
+        matches!(self.open.newest(), Some(OpenReply::Watch(watch)) if !watch.is_ending())
     }
 
     /// Shortens the `unsent` output of a watcher that reads too slowly. The result keeps at least the first
     /// `kept_bytes_min` bytes, and ends with an error that tells the watcher where to resume.
     pub fn cut_watch(&self, unsent: &[u8], kept_bytes_min: usize) -> Option<BytesMut> {
         match self.open.newest()? {
-            OpenAnswer::Watch(watch) if !watch.is_ending() => watch.cut(unsent, kept_bytes_min),
+            OpenReply::Watch(watch) if !watch.is_ending() => watch.cut(unsent, kept_bytes_min),
             _ => None,
         }
     }
 
-    /// The memory of the open answers, and of the commands that have not become requests yet.
+    /// The memory of the open replies, and of the commands that have not become requests yet.
     pub fn held_bytes(&self) -> usize {
         let traced_bytes = match self.traced.as_deref() {
             Some(TracedLine::Waiting(LineCommand::Request { request, .. })) => request.describe().memory_bytes(),
             _ => 0,
         };
-        self.open.held_bytes() + self.open_answers_bytes + self.reader.held_bytes() + traced_bytes
+        self.open.held_bytes() + self.open_replies_bytes + self.reader.held_bytes() + traced_bytes
     }
 
     /// Frees the memory that an idle connection does not need.
@@ -117,7 +117,7 @@ impl Lines {
         if !has_line_feed && command.as_ref().is_ok_and(is_write) {
             let message = "the connection ended within this line, so the line may be incomplete; nothing was done: end \
                            each line with LF";
-            return Next::Answer(error(Error::new(ErrorCode::BadArguments, message)));
+            return Next::Reply(error(Error::new(ErrorCode::BadArguments, message)));
         }
         self.on_command(command)
     }
@@ -126,35 +126,35 @@ impl Lines {
         match command {
             Ok(LineCommand::Traced(command)) => {
                 self.traced = Some(Box::new(TracedLine::Waiting(*command)));
-                self.ask_for_trace(TraceCommand::Begin, OpenAnswer::Silent)
+                self.ask_for_trace(TraceCommand::Begin, OpenReply::Silent)
             }
             Ok(LineCommand::Request { request, read_by, form }) => {
-                self.open.push(OpenAnswer::Whole(form));
+                self.open.push(OpenReply::Whole(form));
                 let if_not_leading = read_by.if_not_leading(&request);
-                Next::Request { request, if_not_leading, length: AnswerLength::Whole }
+                Next::Request { request, if_not_leading, length: ReplyLength::Whole }
             }
             Ok(LineCommand::ListAll { prefix, after, limit, read_by }) => {
-                self.begin_listing(PagedAnswer { rest: ListingCursor::Keys { prefix, after, left: limit }, read_by })
+                self.begin_listing(PagedReply { rest: ListingCursor::Keys { prefix, after, left: limit }, read_by })
             }
             Ok(LineCommand::Scan { scan, read_by }) => {
-                self.begin_listing(PagedAnswer { rest: ListingCursor::Scan { scan, counted: 0 }, read_by })
+                self.begin_listing(PagedReply { rest: ListingCursor::Scan { scan, counted: 0 }, read_by })
             }
             Ok(LineCommand::History(versions)) => {
-                self.begin_listing(PagedAnswer { rest: ListingCursor::Versions(versions), read_by: ReadBy::Leader })
+                self.begin_listing(PagedReply { rest: ListingCursor::Versions(versions), read_by: ReadBy::Leader })
             }
             Ok(LineCommand::Watch(watch)) => {
-                let mut watch = Box::new(WatchAnswer::new(watch));
+                let mut watch = Box::new(WatchReply::new(watch));
                 let request = watch.next_poll();
-                self.open_answers_bytes += watch.cursor.held_bytes();
-                self.open.push(OpenAnswer::Watch(watch));
-                Next::Request { request, if_not_leading: IfNotLeading::Read, length: AnswerLength::Parts }
+                self.open_replies_bytes += watch.cursor.held_bytes();
+                self.open.push(OpenReply::Watch(watch));
+                Next::Request { request, if_not_leading: IfNotLeading::Read, length: ReplyLength::Parts }
             }
-            Ok(LineCommand::Aborted) => Next::Answer(Bytes::from_static(b"aborted\n")),
-            Ok(LineCommand::Ping) => Next::Answer(Bytes::from_static(b"PONG\n")),
-            Ok(LineCommand::Help) => Next::Answer(crate::HELP.into()),
+            Ok(LineCommand::Aborted) => Next::Reply(Bytes::from_static(b"aborted\n")),
+            Ok(LineCommand::Ping) => Next::Reply(Bytes::from_static(b"PONG\n")),
+            Ok(LineCommand::Help) => Next::Reply(crate::HELP.into()),
             Ok(LineCommand::Quit) => self.finish(),
-            Ok(LineCommand::Empty | LineCommand::Begin { .. }) => Next::Answer(Bytes::new()),
-            Err(refused) => Next::Answer(error(refused)),
+            Ok(LineCommand::Empty | LineCommand::Begin { .. }) => Next::Reply(Bytes::new()),
+            Err(refused) => Next::Reply(error(refused)),
         }
     }
 
@@ -164,34 +164,34 @@ impl Lines {
                 self.traced = Some(Box::new(TracedLine::Running));
                 self.on_command(Ok(command))
             }
-            TracedLine::Running => self.ask_for_trace(TraceCommand::End, OpenAnswer::Whole(LineForm::Plain)),
+            TracedLine::Running => self.ask_for_trace(TraceCommand::End, OpenReply::Whole(LineForm::Plain)),
         }
     }
 
-    fn ask_for_trace(&mut self, command: TraceCommand, answer: OpenAnswer) -> Next {
-        self.open.push(answer);
+    fn ask_for_trace(&mut self, command: TraceCommand, reply: OpenReply) -> Next {
+        self.open.push(reply);
         Next::Request {
             request: Request::Trace(command),
             if_not_leading: IfNotLeading::Forward,
-            length: AnswerLength::Whole,
+            length: ReplyLength::Whole,
         }
     }
 
     fn end_watch(&mut self) {
-        if let Some(OpenAnswer::Watch(watch)) = self.open.newest_mut() {
+        if let Some(OpenReply::Watch(watch)) = self.open.newest_mut() {
             watch.end();
         }
     }
 
-    fn begin_listing(&mut self, listing: PagedAnswer) -> Next {
+    fn begin_listing(&mut self, listing: PagedReply) -> Next {
         let (request, if_not_leading) = listing.next_page(self.page_keys);
-        self.open_answers_bytes += listing.held_bytes();
-        self.open.push(OpenAnswer::Paged(Box::new(listing)));
-        Next::Request { request, if_not_leading, length: AnswerLength::Parts }
+        self.open_replies_bytes += listing.held_bytes();
+        self.open.push(OpenReply::Paged(Box::new(listing)));
+        Next::Request { request, if_not_leading, length: ReplyLength::Parts }
     }
 
     fn finish(&mut self) -> Next {
-        Next::Last { answer: self.reader.finish().err().map(error).unwrap_or_default(), reason: CloseReason::Finished }
+        Next::Last { reply: self.reader.finish().err().map(error).unwrap_or_default(), reason: CloseReason::Finished }
     }
 }
 
@@ -220,7 +220,7 @@ impl Protocol for Lines {
             && self.is_first
             && let Err(refused) = crate::check_returns(input)
         {
-            return Next::Last { answer: error(refused), reason: CloseReason::Finished };
+            return Next::Last { reply: error(refused), reason: CloseReason::Finished };
         }
         let line = input.split_to(found.map_or(length, |length| length + 1));
         self.scanned_bytes = 0;
@@ -234,7 +234,7 @@ impl Protocol for Lines {
         // A web page can make a browser send an HTTP request to a port on loopback. The page chooses the body, whose
         // lines would run as commands.
         if is_first && crate::looks_like_http(line) && !mutant(Guard::HttpRefused) {
-            return Next::Last { answer: http_answer(), reason: CloseReason::Http };
+            return Next::Last { reply: http_reply(), reason: CloseReason::Http };
         }
         self.on_line(line, found.is_some())
     }
@@ -251,36 +251,36 @@ impl Protocol for Lines {
     fn open_simple(&mut self, _: u64) {
         self.scanned_bytes = 0;
         self.end_watch();
-        self.open.push(OpenAnswer::Whole(LineForm::Plain));
+        self.open.push(OpenReply::Whole(LineForm::Plain));
     }
 
-    fn answer_simple(&mut self, _: u64, read: &SimpleRead<'_>, out: &mut BytesMut) {
+    fn reply_to_simple(&mut self, _: u64, read: &SimpleRead<'_>, out: &mut BytesMut) {
         self.scanned_bytes = 0;
         crate::write_found(read.record.map(Record::value), out);
     }
 
-    fn answer(&mut self, reply: &Reply, out: &mut BytesMut) -> AnswerRemainder {
-        let mut rest = AnswerRemainder::Nothing;
+    fn reply(&mut self, reply: &Reply, out: &mut BytesMut) -> ReplyRemainder {
+        let mut rest = ReplyRemainder::Nothing;
         match self.open.oldest() {
-            OpenAnswer::Whole(form) => crate::write_reply_as(*form, reply, out),
-            OpenAnswer::Silent => {}
-            OpenAnswer::Watch(watch) => {
-                self.open_answers_bytes -= watch.cursor.held_bytes();
+            OpenReply::Whole(form) => crate::write_reply_as(*form, reply, out),
+            OpenReply::Silent => {}
+            OpenReply::Watch(watch) => {
+                self.open_replies_bytes -= watch.cursor.held_bytes();
                 if watch.write_page(reply, out) {
-                    self.open_answers_bytes += watch.cursor.held_bytes();
-                    rest = AnswerRemainder::Part { request: watch.next_poll(), if_not_leading: IfNotLeading::Read };
+                    self.open_replies_bytes += watch.cursor.held_bytes();
+                    rest = ReplyRemainder::Part { request: watch.next_poll(), if_not_leading: IfNotLeading::Read };
                 }
             }
-            OpenAnswer::Paged(listing) => {
-                self.open_answers_bytes -= listing.held_bytes();
+            OpenReply::Paged(listing) => {
+                self.open_replies_bytes -= listing.held_bytes();
                 if listing.write_page(reply, out) {
-                    self.open_answers_bytes += listing.held_bytes();
+                    self.open_replies_bytes += listing.held_bytes();
                     let (request, if_not_leading) = listing.next_page(self.page_keys);
-                    rest = AnswerRemainder::Part { request, if_not_leading };
+                    rest = ReplyRemainder::Part { request, if_not_leading };
                 }
             }
         }
-        if rest == AnswerRemainder::Nothing {
+        if rest == ReplyRemainder::Nothing {
             self.open.close_oldest();
         }
         rest
@@ -292,7 +292,7 @@ fn is_write(command: &LineCommand) -> bool {
 }
 
 /// Explains the refusal to a user of a browser or curl, and to a user whose first line looks like HTTP by chance.
-fn http_answer() -> Bytes {
+fn http_reply() -> Bytes {
     const TEXT: &str = "This is a port of raftkv. It speaks lines, frames and Redis's protocol, not HTTP. The option --http \
                         opens a port for HTTP. Nothing was done. If your first line is a command, put its value in double quotes.\n";
     let length = TEXT.len();
@@ -310,5 +310,5 @@ fn too_long(bytes: usize) -> Next {
     let message = format!(
         "the line has {bytes} bytes or more, the limit is {LINE_BYTES_MAX}; use a shorter key or value, or frames"
     );
-    Next::Last { answer: error(Error::new(ErrorCode::LineTooLong, message)), reason: CloseReason::LineTooLong }
+    Next::Last { reply: error(Error::new(ErrorCode::LineTooLong, message)), reason: CloseReason::LineTooLong }
 }

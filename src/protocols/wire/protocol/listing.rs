@@ -1,11 +1,11 @@
-//! The answers to `LIST`, `SCAN`, `COUNT` and `HISTORY` on a line. Each takes any number of pages, one after the other.
+//! The replies to `LIST`, `SCAN`, `COUNT` and `HISTORY` on a line. Each takes any number of pages, one after the other.
 
 use bytes::{Bytes, BytesMut};
 use raftkv_api::past::PagedVersions;
 use raftkv_api::{Error, IfNotLeading, Outcome, PagedScan, ReadBy, Reply, Request, ScanContent};
 
 #[derive(Debug)]
-pub struct PagedAnswer {
+pub struct PagedReply {
     pub rest: ListingCursor,
     pub read_by: ReadBy,
 }
@@ -22,14 +22,14 @@ pub enum ListingCursor {
     Versions(PagedVersions),
 }
 
-impl PagedAnswer {
+impl PagedReply {
     pub fn held_bytes(&self) -> usize {
         let keys = match &self.rest {
             ListingCursor::Keys { prefix, after, .. } => prefix.len() + after.as_ref().map_or(0, Bytes::len),
             ListingCursor::Scan { scan, .. } => scan.scan.range.bytes(),
             ListingCursor::Versions(versions) => versions.key.len(),
         };
-        size_of::<PagedAnswer>() + keys
+        size_of::<PagedReply>() + keys
     }
 
     pub fn next_page(&self, page_keys: usize) -> (Request, IfNotLeading) {
@@ -45,7 +45,7 @@ impl PagedAnswer {
         (request, if_not_leading)
     }
 
-    /// Writes one page. Returns whether another page follows. An error ends the answer in place of `END`.
+    /// Writes one page. Returns whether another page follows. An error ends the reply in place of `END`.
     pub fn write_page(&mut self, reply: &Reply, out: &mut BytesMut) -> bool {
         if let (ListingCursor::Versions(versions), Ok(outcome)) = (&mut self.rest, &reply.result) {
             return write_versions(versions, outcome, out);
@@ -90,7 +90,7 @@ impl PagedAnswer {
 /// Returns whether another page follows.
 fn write_versions(versions: &mut PagedVersions, outcome: &Outcome, out: &mut BytesMut) -> bool {
     let Some(page) = versions.advance(outcome) else {
-        out.extend_from_slice(&super::lines::error(Error::unexpected_answer()));
+        out.extend_from_slice(&super::lines::error(Error::unexpected_reply()));
         return false;
     };
     page.iter().for_each(|version| crate::write_version(version, out));

@@ -6,8 +6,8 @@
 //! ```text
 //!              input                                        a request, to the node
 //! socket ----------------> Protocol::next ---->  connection  ---------------------------->
-//!        <---------------- Protocol::answer <--  connection  <----------------------------
-//!              output                                       its answer
+//!        <----------------- Protocol::reply <--  connection  <----------------------------
+//!              output                                       its reply
 //! ```
 //!
 //! | type | protocol |
@@ -19,11 +19,11 @@
 //! **Simple requests.** [`Protocol::simple`] finds the most frequent requests without an allocation. The connection joins
 //! such writes into groups, and answers such reads straight into its output. [`Protocol::next`] gets only the other requests.
 //!
-//! **Answers in parts.** A listing on a line may be longer than any buffer. Such an answer comes in parts: after each
-//! part, [`Protocol::answer`] returns the request for the next one. The connection sends this request only after the
+//! **Answers in parts.** A listing on a line may be longer than any buffer. Such a reply comes in parts: after each
+//! part, [`Protocol::reply`] returns the request for the next one. The connection sends this request only after the
 //! client has taken most of the output. So a connection holds one part at a time.
 //!
-//! **Watches.** A watch on a line is an answer in parts without an end. Answers leave in the order of the requests, so
+//! **Watches.** A watch on a line is a reply in parts without an end. Replies leave in the order of the requests, so
 //! the next command ends the watch.
 
 pub mod frames;
@@ -45,28 +45,28 @@ use super::{CompoundRequest, input};
 /// The connection calls the methods in this order:
 ///
 /// 1. It offers the input to [`Protocol::simple`] and [`Protocol::compound`]. If it takes their request, it calls
-///    [`Protocol::open_simple`], or answers a read at once with [`Protocol::answer_simple`].
+///    [`Protocol::open_simple`], or answers a read at once with [`Protocol::reply_to_simple`].
 /// 2. Otherwise it calls [`Protocol::next`].
-/// 3. It calls [`Protocol::answer`] once for each opened request and each [`Next::Request`], in their order, and again
-///    after each [`AnswerRemainder::Part`]. A request that the connection refuses gets its answer in the same way.
+/// 3. It calls [`Protocol::reply`] once for each opened request and each [`Next::Request`], in their order, and again
+///    after each [`ReplyRemainder::Part`]. A request that the connection refuses gets its reply in the same way.
 ///
-/// So an implementation keeps the data for its open answers in a queue, [`PendingAnswers`].
+/// So an implementation keeps the data for its open replies in a queue, [`PendingReplies`].
 ///
 /// The connection limits the number of open requests and the size of the output. The implementation has these duties:
 ///
-/// - It must refuse a request that is too long, with [`Next::Last`]. While no answer is open, the
+/// - It must refuse a request that is too long, with [`Next::Last`]. While no reply is open, the
 ///   connection reads more input as long as [`Protocol::next`] returns [`Next::Incomplete`].
 /// - It must leave an incomplete request in `input`. The deadline for slow clients counts only while `input` has bytes.
-/// - It must limit the size of each part of an answer.
+/// - It must limit the size of each part of a reply.
 pub trait Protocol {
     /// Takes the next request from the front of `input`, after [`Protocol::simple`] has declined it. With
     /// `is_input_ended`, the client has closed its side, and no more bytes follow. If this function then returns
-    /// [`Next::Incomplete`], the rest of `input` gets no answer.
+    /// [`Next::Incomplete`], the rest of `input` gets no reply.
     fn next(&mut self, input: &mut BytesMut, is_input_ended: bool) -> Next;
 
     /// The request at the front of `input`, if it is complete and simple. The request must mean the same as it would in
     /// [`Protocol::next`]. The connection removes its bytes from the input, and then calls [`Protocol::open_simple`] or
-    /// [`Protocol::answer_simple`].
+    /// [`Protocol::reply_to_simple`].
     fn simple<'a>(&self, input: &'a [u8]) -> Option<SimpleRequest<'a>>;
 
     /// Like [`Protocol::simple`], for a caller that wants only gets. It may decline the writes.
@@ -79,15 +79,15 @@ pub trait Protocol {
         None
     }
 
-    /// Notes that the connection has queued the simple request with this `id`. [`Protocol::answer`] encodes its answer later.
+    /// Notes that the connection has queued the simple request with this `id`. [`Protocol::reply`] encodes its reply later.
     fn open_simple(&mut self, id: u64);
 
-    /// Answers the simple read with this `id`, while no other answer is open. If the leader lease has ended during the
+    /// Answers the simple read with this `id`, while no other reply is open. If the leader lease has ended during the
     /// read, the connection withdraws the output, and parses the same request again.
-    fn answer_simple(&mut self, id: u64, read: &SimpleRead<'_>, out: &mut BytesMut);
+    fn reply_to_simple(&mut self, id: u64, read: &SimpleRead<'_>, out: &mut BytesMut);
 
-    /// Writes the answer, or the next part of it, to the oldest open request.
-    fn answer(&mut self, reply: &Reply, out: &mut BytesMut) -> AnswerRemainder;
+    /// Writes the reply, or the next part of it, to the oldest open request.
+    fn reply(&mut self, reply: &Reply, out: &mut BytesMut) -> ReplyRemainder;
 }
 
 /// The result of [`Protocol::next`].
@@ -96,48 +96,48 @@ pub enum Next {
     /// The next request is not complete. All its bytes stay in `input`.
     Incomplete,
     /// A request for the node. It satisfies `Request::check`.
-    Request { request: Request, if_not_leading: IfNotLeading, length: AnswerLength },
-    /// The protocol answers this request itself. Empty: the request needs no answer.
-    Answer(Bytes),
-    /// No further request can follow. The connection sends all open answers, then this `answer`, and closes.
-    Last { answer: Bytes, reason: CloseReason },
+    Request { request: Request, if_not_leading: IfNotLeading, length: ReplyLength },
+    /// The protocol answers this request itself. Empty: the request needs no reply.
+    Reply(Bytes),
+    /// No further request can follow. The connection sends all open replies, then this `reply`, and closes.
+    Last { reply: Bytes, reason: CloseReason },
 }
 
-/// How long an answer can be.
+/// How long a reply can be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AnswerLength {
-    /// The answer fits into one reply.
+pub enum ReplyLength {
+    /// The reply fits into one reply.
     Whole,
-    /// The answer may come in parts. Only reads have such answers. Later writes of the connection wait for the last part.
+    /// The reply may come in parts. Only reads have such replies. Later writes of the connection wait for the last part.
     Parts,
 }
 
-/// The next step after [`Protocol::answer`].
+/// The next step after [`Protocol::reply`].
 #[derive(Debug, PartialEq, Eq)]
-pub enum AnswerRemainder {
-    /// The answer is complete.
+pub enum ReplyRemainder {
+    /// The reply is complete.
     Nothing,
-    /// The answer goes on with the reply to this request, which must be a read. Only an answer with [`AnswerLength::Parts`]
+    /// The reply goes on with the reply to this request, which must be a read. Only a reply with [`ReplyLength::Parts`]
     /// can go on.
     Part { request: Request, if_not_leading: IfNotLeading },
-    /// Neither this request nor a later one gets an answer. The connection closes after the earlier answers. Redis's
+    /// Neither this request nor a later one gets a reply. The connection closes after the earlier replies. Redis's
     /// clients need this, because they retry after a closed connection, and never after an error.
     Close,
 }
 
-/// The data that a protocol keeps for its open answers, oldest first.
+/// The data that a protocol keeps for its open replies, oldest first.
 #[derive(Debug)]
-pub struct PendingAnswers<T>(VecDeque<T>);
+pub struct PendingReplies<T>(VecDeque<T>);
 
-impl<T> Default for PendingAnswers<T> {
-    fn default() -> PendingAnswers<T> {
-        PendingAnswers(VecDeque::new())
+impl<T> Default for PendingReplies<T> {
+    fn default() -> PendingReplies<T> {
+        PendingReplies(VecDeque::new())
     }
 }
 
-impl<T> PendingAnswers<T> {
-    pub fn push(&mut self, answer: T) {
-        self.0.push_back(answer);
+impl<T> PendingReplies<T> {
+    pub fn push(&mut self, reply: T) {
+        self.0.push_back(reply);
     }
 
     pub fn oldest(&mut self) -> &mut T {

@@ -1,4 +1,4 @@
-//! The answer to `WATCH` on a line: the node polls on behalf of the client.
+//! The reply to `WATCH` on a line: the node polls on behalf of the client.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ const LAST_WAIT: Duration = Duration::from_millis(1);
 /// | `Reading` | a further command | `Ending` |
 /// | `Waiting` | a further command | `Interrupted` |
 /// | `Interrupted` | the next poll | `Ending` |
-/// | `Ending` | a page reaches the present revision | the answer ends with `END` |
+/// | `Ending` | a page reaches the present revision | the reply ends with `END` |
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum WatchPhase {
     Reading,
@@ -31,7 +31,7 @@ enum WatchPhase {
 }
 
 #[derive(Debug)]
-pub struct WatchAnswer {
+pub struct WatchReply {
     pub cursor: WatchCursor,
     phase: WatchPhase,
     /// The client has got a page. From then on, the watch outlasts the errors that its cursor can recover from.
@@ -39,9 +39,9 @@ pub struct WatchAnswer {
     written_bytes: usize,
 }
 
-impl WatchAnswer {
-    pub fn new(watch: Watch) -> WatchAnswer {
-        WatchAnswer { cursor: WatchCursor::new(watch), phase: WatchPhase::Reading, has_begun: false, written_bytes: 0 }
+impl WatchReply {
+    pub fn new(watch: Watch) -> WatchReply {
+        WatchReply { cursor: WatchCursor::new(watch), phase: WatchPhase::Reading, has_begun: false, written_bytes: 0 }
     }
 
     /// The client has sent a further command.
@@ -103,8 +103,8 @@ impl WatchAnswer {
     /// See [`super::Lines::cut_watch`]. Only whole lines stay, because the client would take half a value for a
     /// whole value.
     pub fn cut(&self, unsent: &[u8], kept_bytes_min: usize) -> Option<BytesMut> {
-        let earlier_answers_bytes = unsent.len().saturating_sub(self.written_bytes);
-        let from = kept_bytes_min.max(earlier_answers_bytes);
+        let earlier_replies_bytes = unsent.len().saturating_sub(self.written_bytes);
+        let from = kept_bytes_min.max(earlier_replies_bytes);
         let line_feed = from + unsent.get(from..)?.iter().position(|byte| *byte == b'\n')?;
         let (kept, dropped) = unsent.split_at(line_feed + 1);
         // Each line begins with its revision, so the first dropped line shows where the watcher must resume.

@@ -135,14 +135,14 @@ impl EtcdCall {
         if let KvRequest::RequestRange(_) = request {
             self.outset.on_allowed(checks, &equal_in_rights(&self.request), revision)?;
         }
-        checks.etcd.on_answer(request, Some(&execution))?;
+        checks.etcd.on_reply(request, Some(&execution))?;
         let (floor, has_written) = (self.outset.floor, execution.began < revision);
         if is_serializable(request) {
             ensure("etcd: a serializable read shows the writes through its node", revision >= floor, || {
                 format!("{request:?} shows revision {revision}, after a write at {floor}")
             })?;
         } else {
-            checks.linear.on_answer(unsigned(floor), unsigned(revision), has_written)?;
+            checks.linear.on_reply(unsigned(floor), unsigned(revision), has_written)?;
         }
         if !has_written {
             return Ok(0);
@@ -170,7 +170,7 @@ impl EtcdCall {
     pub fn on_failure(&self, world: &mut World, status: &Status) -> Verdict {
         // After any other status, some client sends the call again, or reports that nothing has happened.
         if let Some(request) = self.request.kv().filter(|_| status.code != UNAVAILABLE || !status.is_in_doubt) {
-            world.checks.etcd.on_answer(request, None)?;
+            world.checks.etcd.on_reply(request, None)?;
         }
         if status.code == DEADLINE_EXCEEDED {
             return ensure(REFUSAL, self.has_timeout, || format!("{self:?} got {status:?}"));

@@ -15,7 +15,7 @@ struct SentValue {
     /// All members keep the order of a Txn's writes for the watches.
     keeps_order: bool,
     written_at: Option<i64>,
-    is_answered: bool,
+    has_reply: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -55,7 +55,7 @@ impl EtcdLedger {
     pub(super) fn on_sent(&mut self, request: &Arc<KvRequest>, outset: Outset, keeps_order: bool) {
         for put in puts_of(request).filter(|put| !put.value.is_empty()) {
             let sent =
-                SentValue { request: Arc::clone(request), outset, keeps_order, written_at: None, is_answered: false };
+                SentValue { request: Arc::clone(request), outset, keeps_order, written_at: None, has_reply: false };
             self.values.insert(put.value.clone(), sent);
         }
     }
@@ -81,7 +81,7 @@ impl EtcdLedger {
     fn on_written(&mut self, model: &Model, value: &[u8], revision: i64) -> Verdict {
         let Some(sent) = self.values.get_mut(value) else { return Ok(()) };
         let earlier = sent.written_at.replace(revision);
-        ensure(ONCE, earlier.is_none() && !sent.is_answered, || {
+        ensure(ONCE, earlier.is_none() && !sent.has_reply, || {
             format!("{:?} writes at revision {revision}, after its answer or its write at {earlier:?}", sent.request)
         })?;
         let needs = equal_in_rights(&EtcdRequest::Kv(Arc::clone(&sent.request)));
@@ -95,10 +95,10 @@ impl EtcdLedger {
     }
 
     /// `execution` is the run that the answer describes. `None`: the request was certainly refused.
-    pub(super) fn on_answer(&mut self, request: &KvRequest, execution: Option<&Execution<'_>>) -> Verdict {
+    pub(super) fn on_reply(&mut self, request: &KvRequest, execution: Option<&Execution<'_>>) -> Verdict {
         for put in puts_of(request) {
             let Some(sent) = self.values.get_mut(&put.value) else { continue };
-            sent.is_answered = true;
+            sent.has_reply = true;
             let told = execution.filter(|execution| execution.values.contains(&put.value)).map(Execution::revision);
             ensure(ONCE, sent.written_at == told, || {
                 format!("{put:?} has written at revision {:?}, and its answer says {told:?}", sent.written_at)

@@ -84,6 +84,6 @@ impl Outset {
     /// Like [`Outset::revision_in`], for a linearizable call.
     pub fn current_revision_in(&self, checks: &mut Checks, header: Option<ResponseHeader>) -> Result<i64, Violation> {
         let revision = self.revision_in(checks, header)?;
-        checks.linear.on_answer(unsigned(self.floor), unsigned(revision), false).map(|()| revision)
+        checks.linear.on_reply(unsigned(self.floor), unsigned(revision), false).map(|()| revision)
     }
 }

@@ -134,7 +134,7 @@ impl EtcdSession {
             }
             Received::Reset { may_repeat } => {
                 if let Some(request) = call.request.kv().filter(|_| may_repeat) {
-                    world.checks.etcd.on_answer(request, None)?;
+                    world.checks.etcd.on_reply(request, None)?;
                 }
                 return Ok(None);
             }

@@ -75,9 +75,9 @@ fn read_pipelined(client: &mut Client) {
     let floor = with_world(|world| world.checks.linear.floor());
     let count = client.read_each(&reads, |outcome| {
         let read = unanswered.next().expect("each read has one answer");
-        judge(|world| world.checks.replies.on_answer(&world.checks.model, read, &outcome));
+        judge(|world| world.checks.replies.on_reply(&world.checks.model, read, &outcome));
         if asked_revision(read).is_none() {
-            judge(|world| world.checks.linear.on_answer(floor, revision_of(&outcome).unwrap_or_default(), false));
+            judge(|world| world.checks.linear.on_reply(floor, revision_of(&outcome).unwrap_or_default(), false));
         }
         if draw_below(4) == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     });
@@ -94,7 +94,7 @@ fn read_pages(client: &mut Client) -> Result<(), Error> {
         after = keys.last().cloned();
         has_more = more;
         let outcome = Outcome::Keys { revision, keys, more };
-        judge(|world| world.checks.replies.on_answer(&world.checks.model, &read, &outcome));
+        judge(|world| world.checks.replies.on_reply(&world.checks.model, &read, &outcome));
     }
     judge(|_| ensure(READ, !has_more, || format!("the listing ends after {after:?}")));
     let range = KeyRange::prefix("t");

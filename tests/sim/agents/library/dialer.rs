@@ -7,7 +7,7 @@ use raftkv_client::{Channel, Client, ClientSettings, Credentials, Deadline, Dial
 
 use super::{draw_below, draw_ms, has_faults, judge, park, with_process, with_world};
 use crate::agents::administrator::root_token;
-use crate::agents::{AnswerKind, Call, FIRST_AGENT};
+use crate::agents::{Call, FIRST_AGENT, ReplyKind};
 use crate::prelude::*;
 use crate::threads;
 
@@ -162,11 +162,11 @@ impl Channel for SimChannel {
 
 fn check_answer(world: &mut World, call: &Call, answer: &Answer) -> Verdict {
     match call.classify(world, answer, world.root_certificate())? {
-        AnswerKind::Unknown => Ok(()),
-        AnswerKind::Refusal => world.checks.transactions.on_refused(call.sender, &call.request),
+        ReplyKind::Unknown => Ok(()),
+        ReplyKind::Refusal => world.checks.transactions.on_refused(call.sender, &call.request),
         // Only the programs judge these answers.
         _ if matches!(call.request, Request::Write(_) | Request::Writes(_) | Request::WatchSet(_)) => Ok(()),
-        AnswerKind::OfStore => {
+        ReplyKind::OfStore => {
             call.check(world, answer)?;
             Call { request: call.request.unnumbered().clone(), ..call.clone() }.note_promise(world, answer)
         }

@@ -9,7 +9,7 @@ use prost::Message;
 use raftkv_api::{Operation, Request};
 
 pub const READ_BYTES: usize = 4096;
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 const WATCH_PATH: &str = "/etcdserverpb.Watch/Watch";
 const IDLE_CONNECTIONS: u32 = 100;
 
@@ -94,7 +94,7 @@ impl GrpcConnection {
 pub fn connect(address: &str) -> io::Result<TcpStream> {
     let stream = TcpStream::connect(address)?;
     stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
+    stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
     Ok(stream)
 }
 

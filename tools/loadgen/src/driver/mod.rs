@@ -365,7 +365,7 @@ impl<'a> Driver<'a> {
         let now = Instant::now();
         let answers = std::mem::take(&mut self.answers);
         for answered in &answers {
-            self.on_answer(at, answered, now);
+            self.on_reply(at, answered, now);
         }
         self.answers = answers;
         self.answers.clear();
@@ -375,7 +375,7 @@ impl<'a> Driver<'a> {
         }
     }
 
-    fn on_answer(&mut self, at: usize, answered: &Answered, now: Instant) {
+    fn on_reply(&mut self, at: usize, answered: &Answered, now: Instant) {
         if answered.sent.is_login {
             return self.on_login(at, &answered.verdict, now);
         }

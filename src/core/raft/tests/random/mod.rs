@@ -411,8 +411,8 @@ impl Run {
             assert!(!node.disk.suspect, "node {id} is still suspect:\n{}", describe(cluster));
         }
         assert!(cluster.events.contains(&format!("read {} at", u64::MAX)), "a read is not answered");
-        let is_answered = |id: &NodeId| cluster.events.contains(&format!("{id} read {} at", u64::MAX - 1));
-        assert!(ids.iter().all(is_answered), "a read is not answered by all nodes");
+        let has_reply = |id: &NodeId| cluster.events.contains(&format!("{id} read {} at", u64::MAX - 1));
+        assert!(ids.iter().all(has_reply), "a read is not answered by all nodes");
         true
     }
 }

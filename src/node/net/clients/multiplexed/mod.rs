@@ -1,7 +1,7 @@
 //! Serves an HTTP or gRPC connection on an event loop of the HTTP port. Such a connection is *multiplexed*: it may have
-//! several *calls* (HTTP requests or gRPC streams) open, and get their answers in any order.
+//! several *calls* (HTTP requests or gRPC streams) open, and get their replies in any order.
 //!
-//! A [`MultiplexedProtocol`] turns the bytes of the connection into requests for the dispatcher, and turns the answers
+//! A [`MultiplexedProtocol`] turns the bytes of the connection into requests for the dispatcher, and turns the replies
 //! into bytes. The protocol works in *steps* of bounded size. This file decides when the protocol takes a step, and
 //! keeps the protocol's output buffer and timer. The files `reading` and `writing` do the socket's input and output.
 //!
@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use raftkv_api::access::Caller;
-use raftkv_api::{Answer, CloseReason};
+use raftkv_api::{CloseReason, ReplyResult};
 use raftkv_base::Moment;
 use raftkv_interthread::client_shares::ClientActivity;
 use raftkv_interthread::events::ConnectionId;
@@ -41,9 +41,9 @@ use crate::{
 /// The longest time for which a port drains.
 const DRAIN_MAX: Duration = Duration::from_millis(500);
 /// The estimated work of a protocol for one call, in bytes. The loop charges this cost to its work budget in addition
-/// to the size of the output. Most answers are small, so their size alone would understate the work.
+/// to the size of the output. Most replies are small, so their size alone would understate the work.
 const CALL_COST_BYTES: usize = 3 * 1024;
-/// A connection reuses its output buffer for the next answers, if the buffer is at most this large.
+/// A connection reuses its output buffer for the next replies, if the buffer is at most this large.
 const KEPT_OUTPUT_BYTES: usize = 16 * 1024;
 
 /// Creates the protocol of a new connection. The first argument is the index of the connection's listener. The second
@@ -108,8 +108,8 @@ pub struct MultiplexedClient {
     pub is_from_page: bool,
     /// Whether too many calls of this connection wait for admission. If so, the loop does not read from the socket.
     is_input_paused: bool,
-    /// The number of answers from consensus since the protocol's last step.
-    new_answers: usize,
+    /// The number of replies from consensus since the protocol's last step.
+    new_replies: usize,
     write_pattern: WritePattern,
     /// The protocol must take a step, even if it reports no work.
     is_due: bool,
@@ -133,8 +133,8 @@ impl MultiplexedClient {
         self.protocol.held_bytes() + self.output.capacity() + self.written_bytes
     }
 
-    pub fn answer_bytes(&self) -> usize {
-        self.protocol.answer_bytes() + self.output.capacity() + self.written_bytes
+    pub fn reply_bytes(&self) -> usize {
+        self.protocol.reply_bytes() + self.output.capacity() + self.written_bytes
     }
 
     pub fn pending_input(&self) -> PendingInput {
@@ -176,7 +176,7 @@ impl MultiplexedClient {
         self.is_due = true;
     }
 
-    /// The time since which the connection has been idle. Returns `None` if a close could lose a request or an answer.
+    /// The time since which the connection has been idle. Returns `None` if a close could lose a request or a reply.
     pub fn idle_since(&self) -> Option<Moment> {
         match self.protocol.phase() {
             ConnectionPhase::Idle { since } if self.output.is_empty() => Some(since),
@@ -197,9 +197,9 @@ impl MultiplexedClient {
     }
 
     #[inline]
-    pub fn on_answer(&mut self, tag: CallTag, answer: Answer) {
-        self.new_answers += 1;
-        self.protocol.on_answer(tag, answer);
+    pub fn on_reply(&mut self, tag: CallTag, reply: ReplyResult) {
+        self.new_replies += 1;
+        self.protocol.on_reply(tag, reply);
     }
 
     /// See [`MultiplexedProtocol::activity`].
@@ -261,7 +261,7 @@ impl MultiplexedPort {
             caller: Caller::ANONYMOUS,
             is_from_page: false,
             is_input_paused: false,
-            new_answers: 0,
+            new_replies: 0,
             write_pattern: WritePattern::default(),
             is_due: true,
             is_long_lived: false,
@@ -312,7 +312,7 @@ impl MultiplexedPort {
             self.with_context(table, id, dispatcher, |client, context| {
                 client.is_due = false;
                 client.protocol.advance(&mut client.output, context);
-                cost_bytes = client.output.len() + CALL_COST_BYTES * std::mem::take(&mut client.new_answers);
+                cost_bytes = client.output.len() + CALL_COST_BYTES * std::mem::take(&mut client.new_replies);
             });
         }
         if let Some(client) = table.get_mut(id).and_then(OpenConnection::multiplexed) {

@@ -6,7 +6,7 @@
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
 use bytes::BytesMut;
-use raftkv_api::{Answer, CloseReason};
+use raftkv_api::{CloseReason, ReplyResult};
 use raftkv_base::Moment;
 use raftkv_interthread::client_shares::ClientActivity;
 
@@ -29,15 +29,15 @@ pub trait MultiplexedProtocol: Send {
     fn on_bytes(&mut self, bytes: &[u8]) -> Option<Box<dyn MultiplexedProtocol>>;
     /// Notes that the client has shut down its sending side.
     fn on_end(&mut self);
-    /// Takes the answer to the request that was submitted with this `tag`.
-    fn on_answer(&mut self, tag: CallTag, answer: Answer);
+    /// Takes the reply to the request that was submitted with this `tag`.
+    fn on_reply(&mut self, tag: CallTag, reply: ReplyResult);
     /// Takes one *step*: a bounded amount of decoding, submitting and encoding. The loop calls this only after it has
     /// written all earlier output.
     fn advance(&mut self, out: &mut BytesMut, context: &mut RequestContext<'_>);
     /// Appends a message that announces the close of the connection, if the protocol has such a message. A client that
     /// does not read may never get the message.
     fn announce_close(&mut self, _out: &mut BytesMut) {}
-    /// Ends all calls, because the connection closes. The loop drops the answers to any requests that this method
+    /// Ends all calls, because the connection closes. The loop drops the replies to any requests that this method
     /// submits.
     fn on_close(&mut self, context: &mut RequestContext<'_>);
 
@@ -51,7 +51,7 @@ pub trait MultiplexedProtocol: Send {
     /// The memory of the protocol that counts against the buffer budget.
     fn held_bytes(&self) -> usize;
     /// The part of [`MultiplexedProtocol::held_bytes`] that is unsent output.
-    fn answer_bytes(&self) -> usize;
+    fn reply_bytes(&self) -> usize;
     /// The incomplete requests, whose progress the loop observes.
     fn pending_input(&self) -> PendingInput {
         PendingInput::default()
@@ -64,7 +64,7 @@ pub trait MultiplexedProtocol: Send {
     }
     fn phase(&self) -> ConnectionPhase;
     /// Names the protocol, and the request for which the loop has just worked. The loop asks rarely, so the protocol must not keep
-    /// any state for the answer. If the work was a read from the socket, `last_input` begins with the bytes of that read.
+    /// any state for the reply. If the work was a read from the socket, `last_input` begins with the bytes of that read.
     fn activity(&self, last_input: Option<&[u8]>) -> ClientActivity;
     /// Whether the node should wait a little before it stops. The wait is for open requests that the client can't
     /// safely repeat.

@@ -58,7 +58,7 @@ impl Objective {
     }
 }
 
-/// The timer for one request. The scheduler reads no clock when it admits a request or takes an answer. So the next
+/// The timer for one request. The scheduler reads no clock when it admits a request or takes a reply. So the next
 /// tick supplies the time for both events.
 ///
 /// | state | event | next state |
@@ -101,7 +101,7 @@ pub struct DelayControl {
     was_full: bool,
     timer: Timer,
     sample_kind: SampleKind,
-    /// How many timed requests have no answer yet. The number is 2 after a later request has taken over the timer.
+    /// How many timed requests have no reply yet. The number is 2 after a later request has taken over the timer.
     timed_requests: u8,
     last_sample_at: Moment,
     /// The shortest delay in this period, and in the period before.
@@ -146,8 +146,8 @@ impl DelayControl {
     }
 
     /// Decides whether to measure the delay of a newly admitted request. `in_flight` is the total cost in the window,
-    /// including this request. If the result is true, the caller must pass the request's answer to
-    /// [`DelayControl::on_answer`]. Under a low load, the control measures nothing, and so needs no clock.
+    /// including this request. If the result is true, the caller must pass the request's reply to
+    /// [`DelayControl::on_reply`]. Under a low load, the control measures nothing, and so needs no clock.
     #[inline]
     pub fn try_time(&mut self, in_flight: u64) -> bool {
         if in_flight <= WINDOW_MIN / 4 && !self.is_calibrating() {
@@ -172,9 +172,9 @@ impl DelayControl {
         true
     }
 
-    /// Records an answer. `timed_requests` says how many timed requests the answer completes. This count can be 2,
-    /// because several writes can share one answer. The timer stops when all timed requests have their answers.
-    pub fn on_answer(&mut self, timed_requests: u8, has_succeeded: bool) {
+    /// Records a reply. `timed_requests` says how many timed requests the reply completes. This count can be 2,
+    /// because several writes can share one reply. The timer stops when all timed requests have their replies.
+    pub fn on_reply(&mut self, timed_requests: u8, has_succeeded: bool) {
         self.timed_requests -= timed_requests;
         if self.timed_requests > 0 {
             return;

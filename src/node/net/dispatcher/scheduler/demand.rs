@@ -69,13 +69,13 @@ impl Demand {
         Some(Demand { class, memory_bytes: description.memory_bytes(), work_bytes })
     }
 
-    /// Raises the work of a read to the expected size of its answer. The size matters because the answer to a forwarded
-    /// read travels from the leader to the follower. The caller passes the size of the connection's last answer as
-    /// `answer_bytes`.
+    /// Raises the work of a read to the expected size of its reply. The size matters because the reply to a forwarded
+    /// read travels from the leader to the follower. The caller passes the size of the connection's last reply as
+    /// `reply_bytes`.
     #[inline]
-    pub fn expecting(mut self, answer_bytes: usize) -> Demand {
+    pub fn expecting(mut self, reply_bytes: usize) -> Demand {
         if self.class == RequestClass::Reads {
-            self.work_bytes = self.work_bytes.max(answer_bytes);
+            self.work_bytes = self.work_bytes.max(reply_bytes);
         }
         self
     }

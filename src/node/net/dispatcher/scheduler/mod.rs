@@ -6,7 +6,7 @@
 //! connections. A follower forwards only admitted requests, so the leader never has to stop reading from a peer.
 //!
 //! Each request class ([`RequestClass`]) has its own window and queue. An admitted request occupies a part of its
-//! window, its *charge*, until its answer arrives. While the window has capacity, a request needs neither the queue nor
+//! window, its *charge*, until its reply arrives. While the window has capacity, a request needs neither the queue nor
 //! the clock. The event loop supplies the time by calling [`Scheduler::tick`]. The code does no I/O.
 //!
 //! | file | content |
@@ -26,7 +26,7 @@ mod window;
 
 use std::time::Duration;
 
-use raftkv_api::{Answer, ErrorCode};
+use raftkv_api::{ErrorCode, ReplyResult};
 use raftkv_base::{Moment, lowered};
 use raftkv_interthread::events::{Charge, RequestClass};
 use raftkv_interthread::fair_queue::{FairQueue, Flow, QueuePosition};
@@ -62,13 +62,13 @@ pub struct Scheduler<W> {
 struct ClassState<W> {
     window: AdmissionWindow,
     queue: FairQueue<W>,
-    recent_answers: RecentAnswers,
-    /// The time of the last tick at which `recent_answers` was `Served`.
+    recent_replies: RecentReplies,
+    /// The time of the last tick at which `recent_replies` was `Served`.
     served_at: Moment,
     is_stalled: bool,
 }
 
-/// The answers that a request class has got since the last tick. They show whether the class has stalled.
+/// The replies that a request class has got since the last tick. They show whether the class has stalled.
 ///
 /// | state | event | next state |
 /// |---|---|---|
@@ -76,7 +76,7 @@ struct ClassState<W> {
 /// | `Nothing` | a request fails with `no_leader`, `timeout` or `outcome_unknown` | `OnlyFailures` |
 /// | any | a tick | `Nothing` |
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum RecentAnswers {
+enum RecentReplies {
     Nothing,
     OnlyFailures,
     Served,
@@ -87,7 +87,7 @@ impl<W> Default for Scheduler<W> {
         let classes = RequestClass::ALL.map(|class| ClassState {
             window: AdmissionWindow::new(class),
             queue: FairQueue::with_quantum(lowered!(CALLS_QUANTUM)),
-            recent_answers: RecentAnswers::Nothing,
+            recent_replies: RecentReplies::Nothing,
             served_at: Moment::ZERO,
             is_stalled: false,
         });
@@ -124,19 +124,19 @@ impl<W> Scheduler<W> {
 
     /// Frees the capacity that a request has held. Each charge must be passed to this method exactly once.
     #[inline]
-    pub fn on_answer(&mut self, charge: Charge, answer: &Answer) {
+    pub fn on_reply(&mut self, charge: Charge, reply: &ReplyResult) {
         if charge == Charge::NONE {
             return;
         }
         let class = &mut self.classes[charge.class as usize];
-        class.window.release(charge, answer.is_ok());
-        match answer {
-            Ok(_) => class.recent_answers = RecentAnswers::Served,
+        class.window.release(charge, reply.is_ok());
+        match reply {
+            Ok(_) => class.recent_replies = RecentReplies::Served,
             Err(error) => {
                 let shows_stall =
                     matches!(error.code, ErrorCode::NoLeader | ErrorCode::Timeout | ErrorCode::OutcomeUnknown);
-                if shows_stall && class.recent_answers == RecentAnswers::Nothing {
-                    class.recent_answers = RecentAnswers::OnlyFailures;
+                if shows_stall && class.recent_replies == RecentReplies::Nothing {
+                    class.recent_replies = RecentReplies::OnlyFailures;
                 }
             }
         }
@@ -156,11 +156,11 @@ impl<W> Scheduler<W> {
         self.cluster_second.take_if(|(second, _)| *second != cluster_second);
         let (_, seen_at) = *self.cluster_second.get_or_insert((cluster_second, now));
         for class in &mut self.classes {
-            let answers = std::mem::replace(&mut class.recent_answers, RecentAnswers::Nothing);
-            if answers == RecentAnswers::Served {
+            let replies = std::mem::replace(&mut class.recent_replies, RecentReplies::Nothing);
+            if replies == RecentReplies::Served {
                 class.served_at = now;
             }
-            class.is_stalled = answers == RecentAnswers::OnlyFailures && now.since(class.served_at) >= STALL_TIME;
+            class.is_stalled = replies == RecentReplies::OnlyFailures && now.since(class.served_at) >= STALL_TIME;
             class.is_stalled |= now.since(seen_at) >= HANG_TIME;
             self.needs_tick |= class.window.tick(now, cluster_second, objective) || !class.queue.is_empty();
         }
@@ -192,7 +192,7 @@ impl<W> Scheduler<W> {
         self.classes.iter().all(|class| class.window.is_empty() && class.queue.is_empty())
     }
 
-    /// Keeps each window below `bytes`, because an admitted request takes memory until its answer.
+    /// Keeps each window below `bytes`, because an admitted request takes memory until its reply.
     pub fn limit_windows(&mut self, bytes: u64) {
         for class in &mut self.classes {
             class.window.limit_max = bytes;

@@ -35,7 +35,7 @@ struct Cluster {
     loops: Vec<Scheduler<()>>,
     now_us: u64,
     busy_until_us: u64,
-    /// The time of the answer, the time of the admission, the loop and the charge.
+    /// The time of the reply, the time of the admission, the loop and the charge.
     in_flight: VecDeque<(u64, u64, usize, Charge)>,
 }
 
@@ -58,7 +58,7 @@ impl Cluster {
             self.now_us += STEP_US;
             while let Some(&(_, sent, at, charge)) = self.in_flight.front().filter(|first| first.0 <= self.now_us) {
                 self.in_flight.pop_front();
-                self.loops[at].on_answer(charge, &Ok(Outcome::Put { revision: Revision(1) }));
+                self.loops[at].on_reply(charge, &Ok(Outcome::Put { revision: Revision(1) }));
                 figures.rates[at] += WRITE.cost();
                 figures.delay_max_us = figures.delay_max_us.max(self.now_us - sent);
             }
@@ -73,8 +73,8 @@ impl Cluster {
         scheduler.tick(Moment(self.now_us * 1000), self.now_us / 1_000_000, self.objective);
         while let Some((_, part)) = scheduler.next() {
             self.busy_until_us = self.busy_until_us.max(self.now_us) + WRITE.cost() / BYTES_PER_US;
-            let answered = self.busy_until_us.next_multiple_of(self.fsync_us) + self.fsync_us + self.round_trip_us;
-            self.in_flight.push_back((answered, self.now_us, at, scheduler.admit(part, WRITE)));
+            let replied = self.busy_until_us.next_multiple_of(self.fsync_us) + self.fsync_us + self.round_trip_us;
+            self.in_flight.push_back((replied, self.now_us, at, scheduler.admit(part, WRITE)));
             enqueue(scheduler);
         }
     }
@@ -123,14 +123,14 @@ fn small_requests_and_keep_alives_have_bounded_capacity_beside_a_full_window() {
 
 #[test]
 fn all_waiters_go_on_only_if_a_request_times_out_and_none_is_served() {
-    for (other_answer, released) in
+    for (other_reply, released) in
         [(Ok(Outcome::Put { revision: Revision(1) }), 2), (Err(Error::new(ErrorCode::Busy, "")), 100)]
     {
         let mut scheduler = Scheduler::default();
         let charges = Vec::from_iter(std::iter::from_fn(|| scheduler.try_admit(WRITE)));
         (0..100).for_each(|connection| enqueue_from(&mut scheduler, connection));
-        scheduler.on_answer(charges[0], &other_answer);
-        scheduler.on_answer(charges[1], &Err(Error::new(ErrorCode::OutcomeUnknown, "")));
+        scheduler.on_reply(charges[0], &other_reply);
+        scheduler.on_reply(charges[1], &Err(Error::new(ErrorCode::OutcomeUnknown, "")));
         scheduler.tick(Moment::ZERO + STALL_TIME, 0, Objective::Latency);
         let admitted = std::iter::from_fn(|| scheduler.next().map(|(_, part)| scheduler.admit(part, WRITE)));
         assert_eq!(admitted.count(), released);

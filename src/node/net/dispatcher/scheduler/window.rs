@@ -1,10 +1,10 @@
 //! An admission window limits the total cost of the requests that are in flight to consensus. Costs are in bytes.
 //!
 //! Large requests can fill the window. So the window has a small extra allowance, the *express* part, which takes only
-//! small requests. A client with small requests then need not wait for the answer to another client's large request.
+//! small requests. A client with small requests then need not wait for the reply to another client's large request.
 //!
 //! The scheduler of each event loop has one window for each request class, such as reads or writes. An admitted request
-//! occupies a part of its window, its *charge*, until its answer arrives. The code does no I/O and reads no clock.
+//! occupies a part of its window, its *charge*, until its reply arrives. The code does no I/O and reads no clock.
 
 use raftkv_base::Moment;
 use raftkv_interthread::events::{Charge, RequestClass};
@@ -108,7 +108,7 @@ impl AdmissionWindow {
         if charge.timed > 0
             && let Some(control) = &mut self.control
         {
-            control.on_answer(charge.timed, has_succeeded);
+            control.on_reply(charge.timed, has_succeeded);
         }
     }
 

@@ -1,7 +1,7 @@
 //! Decides whether a frame that is still arriving shows that its sender is alive. Pure.
 //!
 //! No message overtakes a frame, and the largest entry takes 13 s at 1 Mbit/s. So the links report such a frame to consensus, in
-//! place of the heartbeats and answers that wait behind it.
+//! place of the heartbeats and replies that wait behind it.
 //!
 //! The rule is a token bucket. Each received byte adds the time that it takes at [`RATE_MIN_BYTES_PER_S`], and the frame counts while
 //! time is left. So a link may deliver in bursts, or wait for a retransmission, but a trickle never counts.

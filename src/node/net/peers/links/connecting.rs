@@ -73,7 +73,7 @@ impl Links {
     }
 
     /// Two processes use the id `peer`, and `known` has the data directory that the cluster knows. Makes the link lead to that
-    /// process, because the answers of the other process count for nothing. Unless `is_only_one`, that process may run on a copy, and the
+    /// process, because the replies of the other process count for nothing. Unless `is_only_one`, that process may run on a copy, and the
     /// operator's address decides.
     pub(super) fn dial_known_process(
         &mut self,
@@ -254,7 +254,7 @@ impl Links {
         let reply = frame.and_then(raftkv_wire::decode_hello_reply);
         #[cfg(feature = "mutants")]
         let reply = reply.map(|mut reply| {
-            crate::inspection::report(crate::inspection::LoopStep::HelloAnswered(&mut reply));
+            crate::inspection::report(crate::inspection::LoopStep::HelloReplied(&mut reply));
             reply
         });
         match reply {

@@ -1,4 +1,4 @@
-//! Queues the messages for peers: those of consensus, forwarded requests, and the answers to them.
+//! Queues the messages for peers: those of consensus, forwarded requests, and the replies to them.
 //!
 //! Each message goes into the queue of its link, and the caller writes the queues to the sockets. If the link is down, the
 //! message is dropped, because consensus tolerates lost messages.
@@ -11,7 +11,7 @@ use raftkv_base::limits::{
 };
 use raftkv_base::{Moment, NodeId, Term, lowered};
 use raftkv_interthread::events::{FromNet, no_link_to_leader, reply_cost_bytes};
-use raftkv_interthread::memory_shares::SMALL_ANSWER_BYTES;
+use raftkv_interthread::memory_shares::SMALL_REPLY_BYTES;
 use raftkv_raft::limits::ADAPTIVE_TIMEOUT_MAX;
 use raftkv_raft::{Body, Message};
 use raftkv_redis::CountCursor;
@@ -82,7 +82,7 @@ impl Links {
         }
     }
 
-    /// A keep-alive and its answer overtake a backlog of data, because a late answer can cost the holder its lock. Without a
+    /// A keep-alive and its reply overtake a backlog of data, because a late reply can cost the holder its lock. Without a
     /// backlog, they keep their order with the notes of a trace.
     fn keep_alive_urgency(&self, to: NodeId) -> Urgency {
         if self.links.get(&to).is_some_and(|link| link.queue.has_backlog()) { Urgency::Control } else { Urgency::Data }
@@ -118,18 +118,18 @@ impl Links {
         }
     }
 
-    /// The part of a link's queue that forwarded requests and their answers may fill.
+    /// The part of a link's queue that forwarded requests and their replies may fill.
     fn forwarded_bytes_max(&self) -> usize {
         lowered!("forwarded_bytes_max", self.limits.link_queue_bytes_max / 2)
     }
 
-    /// Sends the answer to a forwarded request. Large answers must not overload the link, because heartbeats need it
+    /// Sends the reply to a forwarded request. Large replies must not overload the link, because heartbeats need it
     /// too. So if the result of a read would take the queue above half of its limit, the client gets `busy` instead. A
     /// transaction or command may also return much data. If such a result would exceed the same bound, the client gets
     /// `outcome_unknown`. The result of any other write is always sent.
     ///
     /// Many interleaved reads can meet a value that has grown since their estimates. Their large results get only half of
-    /// that space, so that they crowd out no answer of another client.
+    /// that space, so that they crowd out no reply of another client.
     pub fn on_forward_reply(
         &mut self,
         io: &mut impl LinkIo,
@@ -143,7 +143,7 @@ impl Links {
         let mut urgency = Urgency::Data;
         let mut bytes_max = self.forwarded_bytes_max();
         let refusal = match &reply.result {
-            Ok(_) if is_interleaved && reply_cost_bytes(&reply) > SMALL_ANSWER_BYTES => {
+            Ok(_) if is_interleaved && reply_cost_bytes(&reply) > SMALL_REPLY_BYTES => {
                 bytes_max /= 2;
                 Some((ErrorCode::Busy, "try again, or ask the leader"))
             }

@@ -1,19 +1,19 @@
-//! Lets a read wait until there is memory for its large answer. The connection's event loop runs this code. Pure.
+//! Lets a read wait until there is memory for its large reply. The connection's event loop runs this code. Pure.
 //!
-//! Only the answer shows its size, and a waiting answer would keep replaced values alive. So the queue drops the answer, and sends
+//! Only the reply shows its size, and a waiting reply would keep replaced values alive. So the queue drops the reply, and sends
 //! the read again later. That is safe only for the newest read in flight: a later read must not show an older state.
 //!
 //! | state | event | next state |
 //! |---|---|---|
-//! | `None`, `Repeatable` | the queue releases a read | `Repeatable` if its answer may be large, and otherwise `None` |
-//! | `Repeatable` | the answer is large, and memory is short | `Waiting` |
-//! | `Repeatable` | any other answer | `None` |
-//! | `Waiting` | there is memory, and all earlier answers are encoded | `Repeated` |
-//! | `Repeated` | the answer | `None`; the queue keeps this answer in any case |
+//! | `None`, `Repeatable` | the queue releases a read | `Repeatable` if its reply may be large, and otherwise `None` |
+//! | `Repeatable` | the reply is large, and memory is short | `Waiting` |
+//! | `Repeatable` | any other reply | `None` |
+//! | `Waiting` | there is memory, and all earlier replies are encoded | `Repeated` |
+//! | `Repeated` | the reply | `None`; the queue keeps this reply in any case |
 
 use raftkv_api::{IfNotLeading, Outcome, Reply, Request};
 use raftkv_base::lowered;
-use raftkv_interthread::memory_shares::{MODERATE_BYTES, SMALL_ANSWER_BYTES};
+use raftkv_interthread::memory_shares::{MODERATE_BYTES, SMALL_REPLY_BYTES};
 
 use crate::MemoryPressure;
 
@@ -27,32 +27,32 @@ pub(super) enum DeferredRead {
     },
     Waiting {
         sequence: u64,
-        answer_bytes: usize,
-        /// The answer is moderate, and has got memory that large answers must leave.
+        reply_bytes: usize,
+        /// The reply is moderate, and has got memory that large replies must leave.
         is_admitted: bool,
     },
-    /// The expected answer already counts against the budget, so that not all waiting reads start at once.
+    /// The expected reply already counts against the budget, so that not all waiting reads start at once.
     Repeated {
         sequence: u64,
-        answer_bytes: usize,
+        reply_bytes: usize,
     },
 }
 
-/// The fate of an answer.
-pub(super) enum AnswerFate {
+/// The fate of a reply.
+pub(super) enum ReplyFate {
     /// The usual limits decide.
     Undecided,
-    /// The queue keeps the answer, for which it has reserved this much.
+    /// The queue keeps the reply, for which it has reserved this much.
     Kept { reserved_bytes: usize },
-    /// The queue drops the answer, and repeats this read.
+    /// The queue drops the reply, and repeats this read.
     Dropped(Box<(Request, IfNotLeading)>),
 }
 
-/// Whether the node may drop this answer to a read, and ask again. Other reads change a state of the node, such as the position
+/// Whether the node may drop this reply to a read, and ask again. Other reads change a state of the node, such as the position
 /// in a backup.
-pub fn is_repeatable(answer: &Outcome) -> bool {
+pub fn is_repeatable(reply: &Outcome) -> bool {
     matches!(
-        answer,
+        reply,
         Outcome::Value { .. }
             | Outcome::Keys { .. }
             | Outcome::Scanned { .. }
@@ -68,24 +68,24 @@ impl DeferredRead {
         matches!(self, DeferredRead::None)
     }
 
-    /// Whether a read has lost its first answer. No later read may start before the second answer.
+    /// Whether a read has lost its first reply. No later read may start before the second reply.
     #[inline]
     pub fn is_open(&self) -> bool {
         matches!(self, DeferredRead::Waiting { .. } | DeferredRead::Repeated { .. })
     }
 
-    /// The size of the answer, if the read with this `sequence` waits for memory.
+    /// The size of the reply, if the read with this `sequence` waits for memory.
     #[inline]
     pub fn awaited_bytes(&self, sequence: u64) -> Option<usize> {
         match *self {
-            DeferredRead::Waiting { sequence: own, answer_bytes, .. } if own == sequence => Some(answer_bytes),
+            DeferredRead::Waiting { sequence: own, reply_bytes, .. } if own == sequence => Some(reply_bytes),
             _ => None,
         }
     }
 
-    pub fn admit_moderate_answer(&mut self) {
-        if let DeferredRead::Waiting { answer_bytes, is_admitted, .. } = self {
-            *is_admitted = *answer_bytes <= lowered!(MODERATE_BYTES);
+    pub fn admit_moderate_reply(&mut self) {
+        if let DeferredRead::Waiting { reply_bytes, is_admitted, .. } = self {
+            *is_admitted = *reply_bytes <= lowered!(MODERATE_BYTES);
         }
     }
 
@@ -96,11 +96,11 @@ impl DeferredRead {
         !has_memory && self.awaited_bytes(sequence).is_some()
     }
 
-    /// Notes a released request whose answer may be large. Returns the memory to reserve for that answer.
+    /// Notes a released request whose reply may be large. Returns the memory to reserve for that reply.
     pub fn on_release(&mut self, sequence: u64, request: &Request, if_not_leading: IfNotLeading) -> usize {
-        if let Some(answer_bytes) = self.awaited_bytes(sequence) {
-            *self = DeferredRead::Repeated { sequence, answer_bytes };
-            return answer_bytes;
+        if let Some(reply_bytes) = self.awaited_bytes(sequence) {
+            *self = DeferredRead::Repeated { sequence, reply_bytes };
+            return reply_bytes;
         }
         if self.is_open() {
             return 0;
@@ -119,22 +119,22 @@ impl DeferredRead {
         &mut self,
         sequence: u64,
         reply: &Reply,
-        answer_bytes: usize,
+        reply_bytes: usize,
         pressure: MemoryPressure,
-    ) -> AnswerFate {
+    ) -> ReplyFate {
         match std::mem::take(self) {
-            DeferredRead::Repeated { sequence: own, answer_bytes } if own == sequence => {
-                return AnswerFate::Kept { reserved_bytes: answer_bytes };
+            DeferredRead::Repeated { sequence: own, reply_bytes } if own == sequence => {
+                return ReplyFate::Kept { reserved_bytes: reply_bytes };
             }
             DeferredRead::Repeatable { sequence: own, read } if own == sequence => {
-                let fits = pressure == MemoryPressure::Low || answer_bytes <= lowered!(SMALL_ANSWER_BYTES);
+                let fits = pressure == MemoryPressure::Low || reply_bytes <= lowered!(SMALL_REPLY_BYTES);
                 if !fits && reply.result.as_ref().is_ok_and(is_repeatable) {
-                    *self = DeferredRead::Waiting { sequence, answer_bytes, is_admitted: false };
-                    return AnswerFate::Dropped(read);
+                    *self = DeferredRead::Waiting { sequence, reply_bytes, is_admitted: false };
+                    return ReplyFate::Dropped(read);
                 }
             }
             of_other_read => *self = of_other_read,
         }
-        AnswerFate::Undecided
+        ReplyFate::Undecided
     }
 }

@@ -1,7 +1,7 @@
 //! Releases a connection's requests to the dispatcher, which routes them towards consensus.
 //!
 //! A request must meet two conditions. It must not overtake an earlier request of its connection (`ordering`), and the connection's
-//! buffers must have space for its answer (`accounting`).
+//! buffers must have space for its reply (`accounting`).
 //!
 //! The connection's event loop runs this code. The code does no I/O and reads no clock.
 
@@ -9,8 +9,8 @@ use raftkv_api::{IfNotLeading, Request};
 use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{KEY_BYTES_MAX, SMALL_CLIENT_BYTES};
 use raftkv_base::lowered;
-use raftkv_interthread::memory_shares::SMALL_ANSWER_BYTES;
-use raftkv_wire::protocol::AnswerLength;
+use raftkv_interthread::memory_shares::SMALL_REPLY_BYTES;
+use raftkv_wire::protocol::ReplyLength;
 
 use super::accounting::BytesInFlight;
 use super::deferred_read::DeferredRead;
@@ -22,7 +22,7 @@ impl RequestQueue {
         self.has_output_space(pressure) && !self.deferred.must_wait(self.first_sequence, pressure)
     }
 
-    /// Releases the request for the next part of a long answer, once the client has read most of the output.
+    /// Releases the request for the next part of a long reply, once the client has read most of the output.
     pub(super) fn maybe_ask_next_part(&mut self, admission: &mut Admission, pending: &mut Vec<PendingRequest>) {
         let Some(Slot { state: RequestState::NextPart { request, if_not_leading }, length, .. }) = self.slots.front()
         else {
@@ -32,18 +32,18 @@ impl RequestQueue {
             return;
         }
         let (mut request, if_not_leading) = (request.clone(), *if_not_leading);
-        if *length == AnswerLength::Parts {
+        if *length == ReplyLength::Parts {
             limit_part(&mut request, admission.memory_pressure());
         }
         let cost_bytes = request.describe().memory_bytes();
         self.slots[0].state =
             RequestState::Dispatched { kind: RequestKind::Read, cost_bytes, bytes: BytesInFlight::default() };
-        // The answers to later reads stay until this answer is complete. So this part must not wait for their memory.
-        let has_later_answers = self.in_flight.reads() > 1 || self.held_answer_bytes > lowered!(SMALL_ANSWER_BYTES);
-        if self.deferred.is_open() || !has_later_answers {
+        // The replies to later reads stay until this reply is complete. So this part must not wait for their memory.
+        let has_later_replies = self.in_flight.reads() > 1 || self.held_reply_bytes > lowered!(SMALL_REPLY_BYTES);
+        if self.deferred.is_open() || !has_later_replies {
             let reserved_bytes = self.deferred.on_release(self.first_sequence, &request, if_not_leading);
             self.held_bytes += reserved_bytes;
-            self.held_answer_bytes += reserved_bytes;
+            self.held_reply_bytes += reserved_bytes;
         }
         admission.take();
         // This is the oldest slot, so no earlier read is open, and the loop may answer the request itself. Later reads
@@ -78,7 +78,7 @@ impl RequestQueue {
                 } else {
                     self.in_flight.add_read(*if_not_leading);
                     let may_be_large =
-                        self.expected_answer_bytes > lowered!(SMALL_ANSWER_BYTES) || slot.length == AnswerLength::Parts;
+                        self.expected_reply_bytes > lowered!(SMALL_REPLY_BYTES) || slot.length == ReplyLength::Parts;
                     if may_be_large || admission.memory_pressure() != MemoryPressure::Low {
                         let sequence = self.first_sequence + self.next_to_dispatch as u64;
                         self.deferred.on_release(sequence, request, *if_not_leading);
@@ -111,7 +111,7 @@ impl RequestQueue {
         else {
             unreachable!("the caller has seen the request wait");
         };
-        if slot.length == AnswerLength::Parts {
+        if slot.length == ReplyLength::Parts {
             slot.has_parts_in_flight = true;
             limit_part(&mut request, pressure);
         }

@@ -1,7 +1,7 @@
 //! Lets consecutive small writes of a connection share one *slot*, an entry in the connection's request queue. Such
 //! writes form a *write group*, which goes through consensus as one request.
 //!
-//! The module `dispatcher::write_groups` joins the writes, and splits their answer. This file updates the queue's counts of
+//! The module `dispatcher::write_groups` joins the writes, and splits their reply. This file updates the queue's counts of
 //! requests and memory. The group in the last slot is the *open group*. Writes can join the open group until the queue
 //! dispatches it. The queue never delays a group to wait for further writes.
 //!
@@ -15,7 +15,7 @@ use bytes::BytesMut;
 use raftkv_api::protobuf::BorrowedWrite;
 use raftkv_api::{IfNotLeading, Operation, Reply, Request, WriteGroup};
 use raftkv_base::{Step, lowered};
-use raftkv_wire::protocol::{AnswerLength, AnswerRemainder, Protocol};
+use raftkv_wire::protocol::{Protocol, ReplyLength, ReplyRemainder};
 
 use super::{Pacing, RequestState, Slot};
 use crate::dispatcher::write_groups;
@@ -112,7 +112,7 @@ impl RequestQueue {
         let state = RequestState::Waiting { request, if_not_leading };
         self.slots.push_back(Slot {
             state,
-            length: AnswerLength::Whole,
+            length: ReplyLength::Whole,
             has_parts_in_flight: false,
             group_writes: 1,
             admitted: 1,
@@ -121,22 +121,22 @@ impl RequestQueue {
     }
 }
 
-/// Encodes one answer for each of the `writes` of a write group. If the group has failed as a whole, each write gets that error.
+/// Encodes one reply for each of the `writes` of a write group. If the group has failed as a whole, each write gets that error.
 /// Takes the results out of `reply`.
-pub(super) fn answer_each(
+pub(super) fn reply_to_each(
     writes: u32,
     reply: &mut Reply,
     protocol: &mut dyn Protocol,
     out: &mut BytesMut,
-) -> AnswerRemainder {
+) -> ReplyRemainder {
     let mut results = write_groups::split(&mut reply.result, writes as usize).unwrap_or_default().into_iter();
     for _ in 0..writes {
         if let Some(result) = results.next() {
             reply.result = result;
         }
-        if let rest @ (AnswerRemainder::Close | AnswerRemainder::Part { .. }) = protocol.answer(reply, out) {
+        if let rest @ (ReplyRemainder::Close | ReplyRemainder::Part { .. }) = protocol.reply(reply, out) {
             return rest;
         }
     }
-    AnswerRemainder::Nothing
+    ReplyRemainder::Nothing
 }

@@ -2,7 +2,7 @@
 //! read* at its place among the writes: see `raftkv_replica::reads::interleaved`.
 //!
 //! Nobody can repeat the read, because a later write may have taken effect. So it can't wait for memory as a `DeferredRead` does, and
-//! the queue interleaves only reads with small answers. The caller estimates each answer from this node's state. Any other read
+//! the queue interleaves only reads with small replies. The caller estimates each reply from this node's state. Any other read
 //! waits for the earlier writes.
 //!
 //! The connection's event loop runs this code. The code does no I/O and reads no clock.
@@ -20,8 +20,8 @@ const SUSPENDED_REQUESTS: u64 = 4096;
 /// Whether the read takes little work, and needs only the current keys.
 fn may_interleave(read: &Request) -> bool {
     let description = read.describe();
-    let has_whole_answer = matches!(description.subject, Subject::Value(_) | Subject::Routine(_));
-    has_whole_answer && description.is_short_read() && !description.scans() && !description.gets_past_value
+    let has_whole_reply = matches!(description.subject, Subject::Value(_) | Subject::Routine(_));
+    has_whole_reply && description.is_short_read() && !description.scans() && !description.gets_past_value
 }
 
 fn keys_of(read: &Request) -> usize {
@@ -29,7 +29,7 @@ fn keys_of(read: &Request) -> usize {
 }
 
 impl RequestQueue {
-    /// An answer has exceeded its estimate, or was refused. Other clients may enlarge these values again, so the next reads wait for the
+    /// A reply has exceeded its estimate, or was refused. Other clients may enlarge these values again, so the next reads wait for the
     /// earlier writes, and can then wait for memory too.
     #[cold]
     pub(super) fn suspend_interleaving(&mut self) {
@@ -48,13 +48,13 @@ impl RequestQueue {
         (is_on && self.in_flight.admits_interleaved_read() && may_interleave(request)).then_some(request)
     }
 
-    /// Releases the reads that wait between writes, and the writes behind them. `estimate_answer` returns the size of a read's answer in
+    /// Releases the reads that wait between writes, and the writes behind them. `estimate_reply` returns the size of a read's reply in
     /// this node's state, if that state can be read now.
     pub fn interleave_reads(
         &mut self,
         admission: &Admission,
         pending: &mut Vec<PendingRequest>,
-        mut estimate_answer: impl FnMut(&Request) -> Option<usize>,
+        mut estimate_reply: impl FnMut(&Request) -> Option<usize>,
     ) {
         let is_waiting_write =
             |slot: &Slot| matches!(&slot.state, RequestState::Waiting { request, .. } if is_ordinary_write(request));
@@ -67,11 +67,11 @@ impl RequestQueue {
             largest_write_bytes = new_slots.map(Slot::written_value_bytes_max).fold(largest_write_bytes, usize::max);
             measured = self.next_to_dispatch;
             let reserved = self
-                .reserve_interleaved_answer(admission, (keys_of(read), largest_write_bytes), || estimate_answer(read));
-            let Some(answer_bytes) = reserved else { return };
-            let cost_bytes = read.describe().memory_bytes() + answer_bytes;
-            let bytes = BytesInFlight::for_answer(answer_bytes);
-            self.held_bytes += answer_bytes;
+                .reserve_interleaved_reply(admission, (keys_of(read), largest_write_bytes), || estimate_reply(read));
+            let Some(reply_bytes) = reserved else { return };
+            let cost_bytes = read.describe().memory_bytes() + reply_bytes;
+            let bytes = BytesInFlight::for_reply(reply_bytes);
+            self.held_bytes += reply_bytes;
             self.bytes.add(bytes);
             self.in_flight.add_interleaved_read();
             let dispatched = RequestState::Dispatched { kind: RequestKind::InterleavedRead, cost_bytes, bytes };

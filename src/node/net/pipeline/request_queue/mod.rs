@@ -1,13 +1,13 @@
-//! Keeps the requests of one connection (lines, frames or RESP) in order, from their decoding until their answers are
+//! Keeps the requests of one connection (lines, frames or RESP) in order, from their decoding until their replies are
 //! encoded.
 //!
 //! Each request has an entry in a queue, its *slot*. The queue *dispatches* the requests in the order of their slots:
-//! it releases them to the dispatcher, which routes them towards consensus. Answers arrive in any order, and leave in
+//! it releases them to the dispatcher, which routes them towards consensus. Replies arrive in any order, and leave in
 //! the order of the slots. Consecutive small writes share one slot as a *write group*.
 //!
 //! ```text
-//! a slot:  Waiting --order allows--> Dispatched --answer--> Answered --oldest, output has space--> encoded, removed
-//!                                        ^                     | the answer has another part
+//! a slot:  Waiting --order allows--> Dispatched --reply--> Replied --oldest, output has space--> encoded, removed
+//!                                        ^                     | the reply has another part
 //!                                        +-- has space -- NextPart
 //! ```
 //!
@@ -17,20 +17,20 @@
 //! |---|---|
 //! | `dispatching` | releases the requests to the dispatcher |
 //! | `ordering` | which requests may be in flight together |
-//! | `accounting` | the bytes in flight, and the space for their answers |
+//! | `accounting` | the bytes in flight, and the space for their replies |
 //! | `interleaving` | releases the reads between writes |
 //! | `script_pipelines` | sends consecutive scripts as one request |
-//! | `answers` | stores the answers, and encodes them in order |
-//! | `deferred_read` | lets a read wait for the memory for its answer |
+//! | `replies` | stores the replies, and encodes them in order |
+//! | `deferred_read` | lets a read wait for the memory for its reply |
 //! | `group_slots` | gives consecutive writes one slot |
 
 mod accounting;
-mod answers;
 pub(crate) mod deferred_read;
 mod dispatching;
 mod group_slots;
 mod interleaving;
 mod ordering;
+mod replies;
 mod script_pipelines;
 
 use std::collections::VecDeque;
@@ -42,9 +42,9 @@ use raftkv_base::Step;
 use raftkv_base::limits::VALUE_BYTES_MAX;
 use raftkv_base::lowered;
 use raftkv_interthread::events::reply_cost_bytes;
-use raftkv_interthread::memory_shares::SMALL_ANSWER_BYTES;
+use raftkv_interthread::memory_shares::SMALL_REPLY_BYTES;
 use raftkv_wire::input;
-use raftkv_wire::protocol::{AnswerLength, Protocol};
+use raftkv_wire::protocol::{Protocol, ReplyLength};
 
 use self::accounting::BytesInFlight;
 use self::deferred_read::DeferredRead;
@@ -53,7 +53,7 @@ use self::script_pipelines::ScriptPipelines;
 use crate::pipeline::user::ConnectionUser;
 use crate::{Admission, MemoryPressure, NetLimits};
 
-/// A request that the queue has released to the dispatcher. Its answer comes back with the same `sequence`.
+/// A request that the queue has released to the dispatcher. Its reply comes back with the same `sequence`.
 #[derive(Debug, PartialEq, Eq)]
 pub struct PendingRequest {
     pub sequence: u64,
@@ -75,10 +75,10 @@ pub struct PendingRequest {
 /// How a connection treats a long pipeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pacing {
-    /// The connection dispatches as many requests as its output buffer can probably hold the answers for.
+    /// The connection dispatches as many requests as its output buffer can probably hold the replies for.
     Eager,
     /// For clients that retry nothing, and that write a whole pipeline before they read. The connection buffers more
-    /// input, reserves capacity for the largest answer to each read, and keeps few bytes of writes in flight.
+    /// input, reserves capacity for the largest reply to each read, and keeps few bytes of writes in flight.
     Strict,
 }
 
@@ -91,24 +91,24 @@ enum RequestKind {
 
 #[derive(Debug)]
 enum RequestState {
-    /// The request waits for earlier requests, or for buffer space for its answer.
+    /// The request waits for earlier requests, or for buffer space for its reply.
     Waiting { request: Request, if_not_leading: IfNotLeading },
     /// The request is in flight. The request has added the amounts in these fields to the queue's totals. The queue
-    /// subtracts these amounts when the answer arrives.
+    /// subtracts these amounts when the reply arrives.
     Dispatched {
         kind: RequestKind,
-        /// The memory of the request, and the expected size of an interleaved read's answer.
+        /// The memory of the request, and the expected size of an interleaved read's reply.
         cost_bytes: usize,
         bytes: BytesInFlight,
     },
-    /// The answer waits to be encoded. `cost_bytes` is its memory.
-    Answered { reply: Reply, cost_bytes: usize },
-    /// The protocol has made this answer itself, for example to `PING`.
+    /// The reply waits to be encoded. `cost_bytes` is its memory.
+    Replied { reply: Reply, cost_bytes: usize },
+    /// The protocol has made this reply itself, for example to `PING`.
     Encoded(Bytes),
-    /// The protocol closes the connection instead of giving this answer. The slot is never removed, so it blocks all
-    /// later answers.
+    /// The protocol closes the connection instead of giving this reply. The slot is never removed, so it blocks all
+    /// later replies.
     Aborted,
-    /// A part of a long answer is encoded. This request fetches the next part once the output has space.
+    /// A part of a long reply is encoded. This request fetches the next part once the output has space.
     /// A [`DeferredRead`] waits in this state too.
     NextPart { request: Request, if_not_leading: IfNotLeading },
 }
@@ -116,8 +116,8 @@ enum RequestState {
 #[derive(Debug)]
 struct Slot {
     state: RequestState,
-    length: AnswerLength,
-    /// Whether the request is dispatched and its answer comes in parts. Such a request counts as one read in flight
+    length: ReplyLength,
+    /// Whether the request is dispatched and its reply comes in parts. Such a request counts as one read in flight
     /// until its last part is encoded.
     has_parts_in_flight: bool,
     /// The number of writes in this slot's write group. The number is 0 if the slot contains an ordinary request.
@@ -126,7 +126,7 @@ struct Slot {
     admitted: u16,
 }
 
-/// The open requests of one ordered connection, and the output buffer for their answers.
+/// The open requests of one ordered connection, and the output buffer for their replies.
 #[derive(Debug)]
 pub struct RequestQueue {
     limits: Arc<NetLimits>,
@@ -154,15 +154,15 @@ pub struct RequestQueue {
     /// How many further puts are exempt from the count in [`Admission`]. See
     /// [`RequestQueue::shares_admission_with_last_put`].
     exempt_puts_left: usize,
-    /// The memory of the requests and answers in the slots.
+    /// The memory of the requests and replies in the slots.
     held_bytes: usize,
-    /// The part of `held_bytes` for the answers of the node.
-    held_answer_bytes: usize,
+    /// The part of `held_bytes` for the replies of the node.
+    held_reply_bytes: usize,
     deferred: DeferredRead,
-    /// The expected size of the next answer to a read. A large answer raises the estimate at once. A small answer
+    /// The expected size of the next reply to a read. A large reply raises the estimate at once. A small reply
     /// lowers the estimate by half at most.
-    expected_answer_bytes: usize,
-    last_answer_bytes: usize,
+    expected_reply_bytes: usize,
+    last_reply_bytes: usize,
     output: BytesMut,
     /// The unsent bytes that the loop has moved from `output` into the port's pool.
     pub(crate) shared_output_bytes: usize,
@@ -187,11 +187,11 @@ impl RequestQueue {
             scripts: ScriptPipelines::default(),
             exempt_puts_left: 0,
             held_bytes: 0,
-            held_answer_bytes: 0,
+            held_reply_bytes: 0,
             deferred: DeferredRead::None,
             shared_output_bytes: 0,
-            expected_answer_bytes: VALUE_BYTES_MAX,
-            last_answer_bytes: 0,
+            expected_reply_bytes: VALUE_BYTES_MAX,
+            last_reply_bytes: 0,
             output: BytesMut::new(),
         }
     }
@@ -210,9 +210,9 @@ impl RequestQueue {
         self.bytes.writing_bytes
     }
 
-    /// The size of the last answer to a read.
-    pub(crate) fn last_answer_bytes(&self) -> usize {
-        self.last_answer_bytes
+    /// The size of the last reply to a read.
+    pub(crate) fn last_reply_bytes(&self) -> usize {
+        self.last_reply_bytes
     }
 
     /// Whether the connection may decode one more request.
@@ -223,7 +223,7 @@ impl RequestQueue {
         self.requests < self.requests_max && !is_overfull
     }
 
-    /// Whether no request is open. The output may still hold answers.
+    /// Whether no request is open. The output may still hold replies.
     pub fn is_idle(&self) -> bool {
         self.slots.is_empty()
     }
@@ -241,12 +241,12 @@ impl RequestQueue {
         sequence + 1 == self.first_sequence + self.slots.len() as u64
     }
 
-    /// Whether all requests are answered, and all answers are written.
+    /// Whether all requests are answered, and all replies are written.
     pub fn is_drained(&self) -> bool {
         self.slots.is_empty() && self.output.is_empty()
     }
 
-    /// Whether the protocol has chosen to close the connection instead of encoding an answer. No further request is
+    /// Whether the protocol has chosen to close the connection instead of encoding a reply. No further request is
     /// dispatched or answered.
     pub fn is_aborted(&self) -> bool {
         self.slots.front().is_some_and(|slot| matches!(slot.state, RequestState::Aborted))
@@ -269,14 +269,14 @@ impl RequestQueue {
         self.output.capacity() + self.held_bytes + self.slots.capacity() * size_of::<Slot>()
     }
 
-    /// The part of [`RequestQueue::buffered_bytes`] that belongs to answers.
-    pub(crate) fn answer_bytes(&self) -> usize {
-        self.output.capacity() + self.held_answer_bytes
+    /// The part of [`RequestQueue::buffered_bytes`] that belongs to replies.
+    pub(crate) fn reply_bytes(&self) -> usize {
+        self.output.capacity() + self.held_reply_bytes
     }
 
-    /// The protocol's own answers count as requests, because only the backpressure on the input limits them.
+    /// The protocol's own replies count as requests, because only the backpressure on the input limits them.
     pub(super) fn request_bytes(&self) -> usize {
-        self.held_bytes - self.held_answer_bytes
+        self.held_bytes - self.held_reply_bytes
     }
 
     #[inline]
@@ -284,22 +284,22 @@ impl RequestQueue {
         self.shared_output_bytes + self.output.len()
     }
 
-    /// Whether the queue may encode another answer, or fetch the next part of one.
+    /// Whether the queue may encode another reply, or fetch the next part of one.
     #[inline]
     fn has_output_space(&self, pressure: MemoryPressure) -> bool {
         let bytes = self.unsent_bytes();
         bytes < self.limits.encoded_bytes_target
-            && (bytes < lowered!(SMALL_ANSWER_BYTES) || pressure == MemoryPressure::Low)
+            && (bytes < lowered!(SMALL_REPLY_BYTES) || pressure == MemoryPressure::Low)
     }
 
-    /// Lets a read start whose moderate answer has waited for memory, even if large answers must go on waiting.
-    pub(crate) fn admit_moderate_answer(&mut self) {
-        self.deferred.admit_moderate_answer();
+    /// Lets a read start whose moderate reply has waited for memory, even if large replies must go on waiting.
+    pub(crate) fn admit_moderate_reply(&mut self) {
+        self.deferred.admit_moderate_reply();
     }
 
-    /// The size of the oldest request's answer, if nothing but a lack of memory delays that request.
+    /// The size of the oldest request's reply, if nothing but a lack of memory delays that request.
     #[inline]
-    pub(crate) fn awaited_answer_bytes(&self) -> Option<usize> {
+    pub(crate) fn awaited_reply_bytes(&self) -> Option<usize> {
         self.deferred.awaited_bytes(self.first_sequence).filter(|_| !self.has_output())
     }
 
@@ -309,41 +309,41 @@ impl RequestQueue {
         input::release_drained_queue(&mut self.slots);
     }
 
-    /// The memory of the requests and answers in the slots.
+    /// The memory of the requests and replies in the slots.
     pub fn held_bytes(&self) -> usize {
         self.held_bytes
     }
 
-    /// The memory that the node holds because the client does not read its answers. The memory in the slots counts only
+    /// The memory that the node holds because the client does not read its replies. The memory in the slots counts only
     /// while the output buffer contains unsent bytes.
     pub fn unread_bytes(&self) -> usize {
         let held = if self.has_output() { self.held_bytes } else { 0 };
         self.unsent_bytes() + held
     }
 
-    /// The size of the output, plus the memory of the requests and answers in the slots.
+    /// The size of the output, plus the memory of the requests and replies in the slots.
     pub fn pending_bytes(&self) -> usize {
         self.unsent_bytes() + self.held_bytes
     }
 
-    /// Queues an answer that the protocol has made itself.
-    pub fn push_encoded(&mut self, answer: Bytes) {
-        self.held_bytes += answer.len();
-        self.push(RequestState::Encoded(answer), AnswerLength::Whole, 0);
+    /// Queues a reply that the protocol has made itself.
+    pub fn push_encoded(&mut self, reply: Bytes) {
+        self.held_bytes += reply.len();
+        self.push(RequestState::Encoded(reply), ReplyLength::Whole, 0);
     }
 
-    fn push(&mut self, state: RequestState, length: AnswerLength, admitted: u16) {
+    fn push(&mut self, state: RequestState, length: ReplyLength, admitted: u16) {
         self.slots.push_back(Slot { state, length, has_parts_in_flight: false, group_writes: 0, admitted });
         self.requests += 1;
     }
 
-    /// Gives a request its own slot. If the node has too many requests in progress, the slot gets the answer `busy`
+    /// Gives a request its own slot. If the node has too many requests in progress, the slot gets the reply `busy`
     /// instead.
     pub fn push_request(
         &mut self,
         request: Request,
         if_not_leading: IfNotLeading,
-        length: AnswerLength,
+        length: ReplyLength,
         admission: &mut Admission,
     ) {
         let is_exempt = self.shares_admission_with_last_put(&request);
@@ -360,22 +360,22 @@ impl RequestQueue {
         self.push_refusal(Error::new(ErrorCode::Busy, message), length);
     }
 
-    /// Queues an error as the answer to a request that never leaves the connection.
-    pub fn push_refusal(&mut self, error: Error, length: AnswerLength) {
+    /// Queues an error as the reply to a request that never leaves the connection.
+    pub fn push_refusal(&mut self, error: Error, length: ReplyLength) {
         let refusal = Reply { result: Err(error), leader: None };
         let cost_bytes = reply_cost_bytes(&refusal);
         self.held_bytes += cost_bytes;
-        self.held_answer_bytes += cost_bytes;
-        self.push(RequestState::Answered { reply: refusal, cost_bytes }, length, 0);
+        self.held_reply_bytes += cost_bytes;
+        self.push(RequestState::Replied { reply: refusal, cost_bytes }, length, 0);
     }
 
-    /// Whether the queue can encode an answer or dispatch a request now. The result can become true after a new answer,
+    /// Whether the queue can encode a reply or dispatch a request now. The result can become true after a new reply,
     /// or after a write to the socket.
     pub fn has_work(&self, admission: &Admission) -> bool {
         let pressure = admission.memory_pressure();
-        let answers = match self.slots.front().map(|slot| &slot.state) {
+        let replies = match self.slots.front().map(|slot| &slot.state) {
             None => return false,
-            Some(RequestState::Answered { .. } | RequestState::Encoded(_)) => self.has_output_space(pressure),
+            Some(RequestState::Replied { .. } | RequestState::Encoded(_)) => self.has_output_space(pressure),
             Some(RequestState::NextPart { .. }) => self.may_ask_next_part(pressure),
             Some(_) => false,
         };
@@ -383,7 +383,7 @@ impl RequestQueue {
             RequestState::Waiting { request, if_not_leading } => self.may_dispatch(request, *if_not_leading, admission),
             _ => false,
         };
-        answers || self.slots.get(self.next_to_dispatch).is_some_and(may_go)
+        replies || self.slots.get(self.next_to_dispatch).is_some_and(may_go)
     }
 
     /// The number of admitted requests that the queue has not released yet. [`Admission`] already counts these
@@ -404,15 +404,15 @@ impl RequestQueue {
         requests
     }
 
-    /// Encodes answers and dispatches requests as far as possible. Appends the requests to `pending`, which must hold no
+    /// Encodes replies and dispatches requests as far as possible. Appends the requests to `pending`, which must hold no
     /// requests of other connections.
-    pub fn answer_and_dispatch(
+    pub fn reply_and_dispatch(
         &mut self,
         protocol: &mut dyn Protocol,
         admission: &mut Admission,
         pending: &mut Vec<PendingRequest>,
     ) {
-        self.write_answers(protocol, admission.memory_pressure());
+        self.write_replies(protocol, admission.memory_pressure());
         // The reads in flight include the reads in `pending`, which have not gone to consensus yet. If the two counts
         // are equal, consensus has no read of this connection.
         let may_read_locally =

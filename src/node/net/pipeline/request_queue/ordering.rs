@@ -3,12 +3,12 @@
 //! Consensus knows no connections, so the queue itself makes the requests take effect in the client's order:
 //!
 //! - Several writes may be in flight together, and so may several reads.
-//! - A read waits for the answers to all earlier writes, and a write waits for all earlier reads.
+//! - A read waits for the replies to all earlier writes, and a write waits for all earlier reads.
 //! - An *interleaved read* is the exception. It goes to the leader among the writes, and counts as a write here.
 //! - A script may have to run again. So it waits for all earlier requests, and all later requests wait for it.
 //! - Some reads may be answered by any node, and other reads only by the leader. The two kinds are never in flight
 //!   together, because the earlier read could then show a newer state than the later read.
-//! - Revoking a lease deletes its keys in several log entries. So later writes wait for the answer to the revocation.
+//! - Revoking a lease deletes its keys in several log entries. So later writes wait for the reply to the revocation.
 //!   Only further revocations need not wait.
 //! - The leader may answer a keep-alive without the log, which orders the other writes. So keep-alives and other writes
 //!   are never in flight together.
@@ -59,7 +59,7 @@ pub(super) fn is_ordinary_write(request: &Request) -> bool {
     request.is_write() && WriteOrder::from_request(request) == WriteOrder::Ordinary
 }
 
-/// The requests of one connection that are dispatched, and have no answer yet.
+/// The requests of one connection that are dispatched, and have no reply yet.
 #[derive(Debug, Default)]
 pub(super) struct RequestsInFlight {
     reads: usize,

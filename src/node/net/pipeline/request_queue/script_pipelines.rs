@@ -68,14 +68,14 @@ impl RequestQueue {
         }
     }
 
-    /// Gives the later scripts of the pipeline their answers, and leaves the answer of the first script in `reply`. That script has the
+    /// Gives the later scripts of the pipeline their replies, and leaves the reply of the first script in `reply`. That script has the
     /// slot `first`. If the pipeline has failed as a whole, each script gets that error.
     #[inline(never)]
-    pub(super) fn answer_later_scripts(&mut self, first: usize, reply: &mut Reply, admission: &mut Admission) {
+    pub(super) fn reply_to_later_scripts(&mut self, first: usize, reply: &mut Reply, admission: &mut Admission) {
         let sent = std::mem::take(&mut self.scripts.in_flight);
         let results = match std::mem::replace(&mut reply.result, Ok(Outcome::WriteGroup(Vec::new()))) {
             Ok(Outcome::WriteGroup(results)) if (1..=sent).contains(&results.len()) => results,
-            Ok(_) => vec![Err(Error::unexpected_answer()); sent],
+            Ok(_) => vec![Err(Error::unexpected_reply()); sent],
             Err(error) => vec![Err(error); sent],
         };
         let least = if results.len() == sent { self.scripts.scripts_max } else { 0 };
@@ -85,12 +85,12 @@ impl RequestQueue {
         for (slot, result) in self.slots.range_mut(first + 1..).zip(results) {
             let reply = Reply { result, leader: reply.leader.clone() };
             let cost_bytes = reply_cost_bytes(&reply);
-            let answered = RequestState::Answered { reply, cost_bytes };
-            let RequestState::Waiting { request, .. } = std::mem::replace(&mut slot.state, answered) else {
+            let replied = RequestState::Replied { reply, cost_bytes };
+            let RequestState::Waiting { request, .. } = std::mem::replace(&mut slot.state, replied) else {
                 unreachable!("no request is dispatched behind a script");
             };
             self.held_bytes = self.held_bytes + cost_bytes - request.describe().memory_bytes();
-            self.held_answer_bytes += cost_bytes;
+            self.held_reply_bytes += cost_bytes;
             admission.release(std::mem::take(&mut slot.admitted).into());
         }
     }

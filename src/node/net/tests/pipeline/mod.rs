@@ -1,4 +1,4 @@
-//! Tests of request pipelines without a socket: the order of answers, pages of listings, the end of a connection,
+//! Tests of request pipelines without a socket: the order of replies, pages of listings, the end of a connection,
 //! and refused requests.
 
 mod shared_commits;
@@ -18,7 +18,7 @@ use crate::{Admission, ConnectionProtocol, NetLimits, OtherSide, PendingRequest,
 struct Talk {
     pipeline: RequestPipeline,
     admission: Admission,
-    /// The requests that have no answer yet.
+    /// The requests that have no reply yet.
     pending: Vec<PendingRequest>,
     closed: Option<CloseReason>,
 }
@@ -62,7 +62,7 @@ impl Talk {
         resp.on_node_stopping();
     }
 
-    /// The requests without an answer, each as `verb key`.
+    /// The requests without a reply, each as `verb key`.
     fn asks(&self) -> Vec<String> {
         let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
         let name = |pending: &PendingRequest| match &pending.request {
@@ -99,14 +99,14 @@ impl Talk {
         self.pending.iter().map(name).collect()
     }
 
-    fn answer(&mut self, index: usize, reply: Reply) {
+    fn reply(&mut self, index: usize, reply: Reply) {
         let pending = self.pending.remove(index);
         self.admission.release(pending.admitted as usize);
         self.pipeline.requests.on_reply(pending.sequence, reply, &mut self.admission);
         self.advance();
     }
 
-    /// Reads all answers that are ready.
+    /// Reads all replies that are ready.
     fn hears(&mut self) -> String {
         let output = self.pipeline.requests.output();
         let all = String::from_utf8(output.to_vec()).unwrap();
@@ -127,16 +127,16 @@ fn a_read_waits_for_earlier_writes_and_a_write_for_earlier_reads() {
     let mut talk = talk();
     talk.says("PUT a 1\nPUT b 2\nGET a\nGET b\nDELETE a\nSTATUS\n");
     assert_eq!(talk.asks(), ["put a", "put b"], "writes go together");
-    talk.answer(1, put_done());
+    talk.reply(1, put_done());
     assert_eq!(talk.asks(), ["put a"], "one write is not answered yet");
-    talk.answer(0, put_done());
+    talk.reply(0, put_done());
     assert_eq!(talk.asks(), ["get a", "get b"], "reads go together");
-    talk.answer(0, value(&"1".into()));
+    talk.reply(0, value(&"1".into()));
     assert_eq!(talk.asks(), ["get b"], "one read is not answered yet");
-    talk.answer(0, value(&"2".into()));
+    talk.reply(0, value(&"2".into()));
     assert_eq!(talk.asks(), ["delete a"]);
     let deleted = Outcome::Deleted { revision: Revision(2), existed: false };
-    talk.answer(0, Reply { result: Ok(deleted), leader: None });
+    talk.reply(0, Reply { result: Ok(deleted), leader: None });
     assert_eq!(talk.asks(), ["status"], "a status is a read");
     assert_eq!(talk.hears(), "OK\nOK\n1\n2\n(nil)\n");
 }
@@ -146,18 +146,18 @@ fn large() -> Reply {
 }
 
 #[test]
-fn under_high_memory_pressure_a_large_answer_is_dropped_and_read_again_before_later_requests() {
+fn under_high_memory_pressure_a_large_reply_is_dropped_and_read_again_before_later_requests() {
     let mut talk = talk();
     talk.admission.set_memory_pressure(MemoryPressure::High);
     talk.says("GET a\nGET b\nGET c\n");
     assert_eq!(talk.asks(), ["get a"], "the first answer may have the largest size");
-    talk.answer(0, large());
+    talk.reply(0, large());
     assert_eq!((talk.hears(), talk.asks()), (String::new(), Vec::new()), "the read waits for memory");
     talk.admission.set_memory_pressure(MemoryPressure::Low);
     talk.advance();
     assert_eq!(talk.asks(), ["get a"]);
     talk.admission.set_memory_pressure(MemoryPressure::High);
-    talk.answer(0, large());
+    talk.reply(0, large());
     assert_eq!(talk.asks(), [""; 0], "the client has not read the first answer yet");
     assert!(talk.hears().starts_with("xxx"));
     assert_eq!(talk.asks(), ["get b"]);
@@ -167,15 +167,15 @@ fn under_high_memory_pressure_a_large_answer_is_dropped_and_read_again_before_la
 }
 
 #[test]
-fn under_high_memory_pressure_only_a_moderate_answer_can_be_admitted() {
+fn under_high_memory_pressure_only_a_moderate_reply_can_be_admitted() {
     for (value_bytes, expected) in [(100_000, &["get a"][..]), (1_000_000, &[])] {
         let mut talk = talk();
         talk.admission.set_memory_pressure(MemoryPressure::High);
         talk.says("GET a\n");
         talk.asks();
-        talk.answer(0, value(&"x".repeat(value_bytes).into()));
+        talk.reply(0, value(&"x".repeat(value_bytes).into()));
         assert_eq!(talk.asks(), [""; 0]);
-        talk.pipeline.requests.admit_moderate_answer();
+        talk.pipeline.requests.admit_moderate_reply();
         talk.advance();
         assert_eq!(talk.asks(), expected);
     }
@@ -187,15 +187,15 @@ fn under_critical_memory_pressure_large_reads_that_cannot_wait_are_refused_but_n
     talk.says("GET a\nGET b\nGET c\n");
     talk.admission.set_memory_pressure(MemoryPressure::Critical);
     let half = value(&"x".repeat(SMALL_CLIENT_BYTES / 2).into());
-    talk.answer(2, value(&"the newest".into()));
-    talk.answer(1, half);
-    talk.answer(0, large());
-    // While memory is short, an answer is encoded only after the client has read the earlier output.
+    talk.reply(2, value(&"the newest".into()));
+    talk.reply(1, half);
+    talk.reply(0, large());
+    // While memory is short, a reply is encoded only after the client has read the earlier output.
     let heard = talk.hears() + &talk.hears();
     let lines: Vec<&str> = heard.lines().map(|line| &line[..9]).collect();
     assert_eq!(lines, ["ERR busy ", "xxxxxxxxx", "the newes"], "only the largest answer is refused");
     talk.says("PUT a 1\nSTATUS\n");
-    talk.answer(0, put_done());
+    talk.reply(0, put_done());
     assert_eq!(talk.hears(), "OK\n");
 }
 
@@ -206,11 +206,11 @@ fn under_critical_memory_pressure_a_listing_goes_on_in_small_pages() {
     talk.says("LIST\n");
     assert_eq!(talk.asks(), ["list 64 after -"]);
     let long: Vec<String> = (10..74).map(|number| format!("{number}{}", "k".repeat(50))).collect();
-    talk.answer(0, keys(&long.iter().map(|key| &**key).collect::<Vec<_>>(), true));
+    talk.reply(0, keys(&long.iter().map(|key| &**key).collect::<Vec<_>>(), true));
     assert_eq!(talk.hears(), long.join("\n") + "\n");
     assert!(talk.asks()[0].starts_with("list 64 after 73k"), "{:?}", talk.asks());
     talk.admission.set_memory_pressure(MemoryPressure::Low);
-    talk.answer(0, keys(&["z"], true));
+    talk.reply(0, keys(&["z"], true));
     assert_eq!(talk.asks(), ["list 1000 after z"]);
 }
 
@@ -221,28 +221,28 @@ fn reads_by_any_node_and_reads_by_the_leader_wait_for_each_other() {
     let mut talk = talk();
     talk.says("PUT a 1\nANY GET a\nANY LIST LIMIT 1\nGET b\nGET c\nANY GET d\n");
     assert_eq!(talk.asks(), ["put a"], "reads wait for earlier writes of their connection");
-    talk.answer(0, put_done());
+    talk.reply(0, put_done());
     assert_eq!(talk.asks(), ["get a", "list 1 after -"]);
     assert!(talk.pending.iter().all(|pending| pending.if_not_leading == IfNotLeading::Read));
-    talk.answer(1, keys(&["a"], true));
+    talk.reply(1, keys(&["a"], true));
     assert_eq!(talk.asks(), ["get a"]);
-    talk.answer(0, value(&"1".into()));
+    talk.reply(0, value(&"1".into()));
     assert_eq!(talk.asks(), ["get b", "get c"]);
     assert!(talk.pending.iter().all(|pending| pending.if_not_leading == IfNotLeading::Forward));
-    talk.answer(0, value(&"2".into()));
+    talk.reply(0, value(&"2".into()));
     assert_eq!(talk.asks(), ["get c"]);
-    talk.answer(0, value(&"3".into()));
+    talk.reply(0, value(&"3".into()));
     assert_eq!(talk.asks(), ["get d"]);
 }
 
 #[test]
-fn answers_leave_in_the_order_of_the_requests_whatever_order_they_come_in() {
+fn replies_leave_in_the_order_of_the_requests_whatever_order_they_come_in() {
     let mut talk = talk();
     talk.says("GET a\nPING\nGET b\nFLY\nGET c\n");
-    talk.answer(2, value(&"3".into()));
-    talk.answer(1, value(&"2".into()));
+    talk.reply(2, value(&"3".into()));
+    talk.reply(1, value(&"2".into()));
     assert_eq!(talk.hears(), "", "the first request has no answer yet");
-    talk.answer(0, value(&"1".into()));
+    talk.reply(0, value(&"1".into()));
     let heard = talk.hears();
     let lines: Vec<&str> = heard.lines().collect();
     assert_eq!((lines[0], lines[1], lines[2], lines[4]), ("1", "PONG", "2", "3"));
@@ -255,9 +255,9 @@ fn quoted_text_reaches_the_store_as_bytes_and_comes_back_quoted() {
     talk.says("PUT \"a b\" \"\\x00\\n\"\r\n");
     let Request::Write(Operation::Put { key, value: stored }) = talk.pending[0].request.clone() else { panic!() };
     assert_eq!((&key[..], &stored[..]), (&b"a b"[..], &b"\x00\n"[..]));
-    talk.answer(0, put_done());
+    talk.reply(0, put_done());
     talk.says("GET \"a b\"\n");
-    talk.answer(0, value(&stored));
+    talk.reply(0, value(&stored));
     let heard = talk.hears();
     assert!(heard.starts_with("OK\n\"") && heard.ends_with("\"\n"), "{heard:?}");
 }
@@ -277,7 +277,7 @@ fn frames_are_answered_in_order_under_their_own_ids() {
     for index in [2, 0, 0] {
         let Request::Get { key, .. } = &talk.pending[index].request else { panic!() };
         let reply = value(&key.clone());
-        talk.answer(index, reply);
+        talk.reply(index, reply);
     }
     let output = talk.pipeline.requests.output();
     let mut ids = Vec::new();
@@ -293,15 +293,15 @@ fn a_listing_goes_page_by_page_and_no_write_passes_between_its_pages() {
     let mut talk = talk_within(NetLimits { page_keys: 2, ..NetLimits::default() });
     talk.says("LIST\nPUT z 1\nLIST LIMIT 3\n");
     assert_eq!(talk.asks(), ["list 2 after -"]);
-    talk.answer(0, keys(&["a", "b"], true));
+    talk.reply(0, keys(&["a", "b"], true));
     assert_eq!(talk.asks(), ["list 2 after b"]);
-    talk.answer(0, keys(&["c"], false));
+    talk.reply(0, keys(&["c"], false));
     assert_eq!(talk.asks(), ["put z"]);
-    talk.answer(0, put_done());
+    talk.reply(0, put_done());
     assert_eq!(talk.asks(), ["list 2 after -"]);
-    talk.answer(0, keys(&["a", "b"], true));
+    talk.reply(0, keys(&["a", "b"], true));
     assert_eq!(talk.asks(), ["list 1 after b"], "the limit applies to all pages together");
-    talk.answer(0, keys(&["c"], true));
+    talk.reply(0, keys(&["c"], true));
     assert_eq!(talk.hears(), "a\nb\nc\nEND\nOK\na\nb\nc\nEND\n");
     assert_eq!(talk.admission.requests(), 0);
 }
@@ -310,12 +310,12 @@ fn a_listing_goes_page_by_page_and_no_write_passes_between_its_pages() {
 fn a_page_is_asked_for_only_when_the_pages_before_it_were_taken() {
     let mut talk = talk_within(NetLimits { page_keys: 2, encoded_bytes_target: 4, ..NetLimits::default() });
     talk.says("LIST\nPING\n");
-    talk.answer(0, keys(&["aa", "bb"], true));
+    talk.reply(0, keys(&["aa", "bb"], true));
     assert!(talk.asks().is_empty(), "the client has not read the first page yet");
     assert_eq!(talk.hears(), "aa\nbb\n");
     assert_eq!(talk.asks(), ["list 2 after bb"]);
     let refused = Reply::refused(raftkv_api::ErrorCode::NoLeader, "nobody leads", None);
-    talk.answer(0, refused);
+    talk.reply(0, refused);
     assert_eq!(talk.hears(), "ERR no_leader nobody leads\n", "the error replaces END");
     assert_eq!(talk.hears(), "PONG\n");
 }
@@ -324,7 +324,7 @@ fn a_page_is_asked_for_only_when_the_pages_before_it_were_taken() {
 fn a_page_without_keys_that_promises_more_ends_the_listing() {
     let mut talk = talk();
     talk.says("LIST\n");
-    talk.answer(0, keys(&[], true));
+    talk.reply(0, keys(&[], true));
     assert_eq!(talk.hears(), "END\n");
 }
 
@@ -335,9 +335,9 @@ fn after_the_end_of_input_everything_asked_is_answered_also_a_last_line_without_
     talk.ends();
     assert_eq!(talk.asks(), ["put a"]);
     assert_eq!(talk.pipeline.finished(), None);
-    talk.answer(0, put_done());
+    talk.reply(0, put_done());
     assert_eq!(talk.asks(), ["get a"]);
-    talk.answer(0, value(&"1".into()));
+    talk.reply(0, value(&"1".into()));
     assert_eq!(talk.pipeline.finished(), None, "the answers are not written yet");
     assert_eq!(talk.hears(), "OK\n1\n");
     assert_eq!(talk.pipeline.finished(), Some(CloseReason::Finished));
@@ -351,7 +351,7 @@ fn a_write_without_its_line_end_is_refused() {
         talk.says(format!("GET a\n{cut}"));
         talk.ends();
         assert_eq!(talk.asks(), ["get a"], "{cut}");
-        talk.answer(0, value(&"1".into()));
+        talk.reply(0, value(&"1".into()));
         assert!(talk.hears().starts_with("1\nERR bad_arguments the connection ended within this line"), "{cut}");
         assert_eq!(talk.pipeline.finished(), Some(CloseReason::Finished));
     }
@@ -362,7 +362,7 @@ fn quit_answers_the_earlier_requests_and_no_later_request() {
     let mut talk = talk();
     talk.says("GET a\nQUIT\nPUT a 1\n").says("PUT a 2\n");
     assert_eq!(talk.asks(), ["get a"]);
-    talk.answer(0, value(&"1".into()));
+    talk.reply(0, value(&"1".into()));
     assert_eq!(talk.hears(), "1\n");
     assert_eq!(talk.pipeline.finished(), Some(CloseReason::Finished));
 }
@@ -438,7 +438,7 @@ fn above_the_bound_of_all_a_request_is_refused_in_its_order() {
     talk.says("GET a\nLIST\n");
     assert_eq!(talk.asks(), ["get a"]);
     assert_eq!(talk.hears(), "");
-    talk.answer(0, value(&"1".into()));
+    talk.reply(0, value(&"1".into()));
     let heard = talk.hears();
     let lines: Vec<&str> = heard.lines().collect();
     assert_eq!(lines[0], "1");
@@ -459,47 +459,47 @@ fn a_full_connection_is_not_read_and_goes_on_when_it_is_answered() {
         None,
         "the node has not read the rest, so the client has no deadline for it"
     );
-    talk.answer(1, value(&"2".into()));
+    talk.reply(1, value(&"2".into()));
     assert!(!talk.pipeline.wants_input(), "the first request still has no answer");
-    talk.answer(0, value(&"1".into()));
+    talk.reply(0, value(&"1".into()));
     assert_eq!(talk.asks(), ["get c", "get d"]);
-    talk.answer(0, value(&"3".into()));
-    talk.answer(0, value(&"4".into()));
+    talk.reply(0, value(&"3".into()));
+    talk.reply(0, value(&"4".into()));
     assert!(talk.pipeline.wants_input());
     assert_eq!(talk.hears(), "1\n2\n3\n4\n");
 }
 
 #[test]
-fn large_answers_slow_down_the_reads_that_ask_for_them() {
+fn large_replies_slow_down_the_reads_that_ask_for_them() {
     let bound = 1_000_000;
     let mut talk = talk_within(NetLimits { connection_buffered_bytes_max: bound, ..NetLimits::default() });
     for _ in 0..500 {
         talk.says("GET a\n");
     }
     let large = Bytes::from(vec![b'x'; 100_000]);
-    let mut answered = 0;
+    let mut replied = 0;
     while !talk.pending.is_empty() {
         assert!(talk.pending.len() * large.len() <= bound + large.len(), "{} reads in flight", talk.pending.len());
-        talk.answer(0, value(&large));
-        answered += 1;
+        talk.reply(0, value(&large));
+        replied += 1;
         talk.hears();
     }
-    assert_eq!(answered, 500);
+    assert_eq!(replied, 500);
     for _ in 0..500 {
         talk.says("GET a\n");
     }
     while talk.pending.len() < 400 {
-        talk.answer(0, value(&"small".into()));
+        talk.reply(0, value(&"small".into()));
         talk.hears();
     }
 }
 
 #[test]
-fn a_read_that_waits_for_buffer_space_goes_when_the_answers_before_it_were_taken() {
+fn a_read_that_waits_for_buffer_space_goes_when_the_replies_before_it_were_taken() {
     let mut talk = talk_within(NetLimits { connection_buffered_bytes_max: 1000, ..NetLimits::default() });
     talk.says("GET a\nGET b\n");
     assert_eq!(talk.asks(), ["get a"], "the size of the answers is not known yet");
-    talk.answer(0, value(&Bytes::from(vec![b'x'; 900])));
+    talk.reply(0, value(&Bytes::from(vec![b'x'; 900])));
     assert!(talk.asks().is_empty(), "the client has not read the first answer yet");
     let output = talk.pipeline.requests.output();
     output.advance(output.len());
@@ -513,9 +513,9 @@ fn buffers_of_an_idle_connection_are_given_back() {
     let mut talk = talk();
     let line = format!("PUT a {}\n", "x".repeat(900_000));
     talk.says(line);
-    talk.answer(0, put_done());
+    talk.reply(0, put_done());
     talk.says("GET a\n");
-    talk.answer(0, value(&Bytes::from(vec![b'x'; 900_000])));
+    talk.reply(0, value(&Bytes::from(vec![b'x'; 900_000])));
     talk.hears();
     assert!(talk.pipeline.buffered_bytes() <= 16 * 1024, "{} bytes", talk.pipeline.buffered_bytes());
     // The buffer is also free of memory that `buffered_bytes` does not count.
@@ -528,14 +528,14 @@ fn an_idle_connection_frees_the_slots_of_its_earlier_requests() {
     talk.says("PUT a x\n".repeat(1000));
     assert!(talk.pipeline.buffered_bytes() > 100 * 1024, "the slots are counted: {}", talk.pipeline.buffered_bytes());
     while !talk.pending.is_empty() {
-        talk.answer(0, put_done());
+        talk.reply(0, put_done());
     }
     talk.hears();
     assert!(talk.pipeline.buffered_bytes() <= 16 * 1024, "{} bytes", talk.pipeline.buffered_bytes());
 }
 
-/// One client sends its requests in random pieces without waiting, and gets its answers in a random order. It must read
-/// the same text as a client that waits for each answer.
+/// One client sends its requests in random pieces without waiting, and gets its replies in a random order. It must read
+/// the same text as a client that waits for each reply.
 #[test]
 fn pipelining_changes_nothing_that_a_client_can_see() {
     for seed in 0..200 {
@@ -560,8 +560,8 @@ fn pipelining_changes_nothing_that_a_client_can_see() {
             one_by_one.says(line);
             while !one_by_one.pending.is_empty() || one_by_one.pipeline.requests.has_output() {
                 if !one_by_one.pending.is_empty() {
-                    let reply = store.answer(one_by_one.pending[0].request.clone());
-                    one_by_one.answer(0, reply);
+                    let reply = store.reply(one_by_one.pending[0].request.clone());
+                    one_by_one.reply(0, reply);
                 }
                 expected += &one_by_one.hears();
             }
@@ -569,12 +569,12 @@ fn pipelining_changes_nothing_that_a_client_can_see() {
 
         let (mut piped, mut store, mut heard) = (talk_within(limits), Store::default(), String::new());
         let mut input = script.concat().into_bytes();
-        // The requests take effect in the order in which the pipeline hands them over. The answers come in any
+        // The requests take effect in the order in which the pipeline hands them over. The replies come in any
         // order.
         let mut replies: Vec<(u64, Reply)> = Vec::new();
         loop {
             for pending in piped.pending.drain(..) {
-                replies.push((pending.sequence, store.answer(pending.request)));
+                replies.push((pending.sequence, store.reply(pending.request)));
             }
             match random.below(3) {
                 0 if !input.is_empty() && piped.pipeline.wants_input() => {
@@ -605,12 +605,12 @@ fn a_connection_has_a_bounded_number_of_copying_commands_in_flight() {
     let mut talk = talk();
     talk.says("*3\r\n$6\r\nAPPEND\r\n$1\r\nk\r\n$1\r\nv\r\n".repeat(100));
     assert_eq!(talk.pending.len(), 43, "the largest copies take 64 MiB");
-    talk.answer(0, Reply::refused(raftkv_api::ErrorCode::Busy, "try again", None));
+    talk.reply(0, Reply::refused(raftkv_api::ErrorCode::Busy, "try again", None));
     assert_eq!((talk.pending.len(), talk.pending[42].sequence), (43, 43));
 }
 
 #[test]
-fn a_client_of_redis_gets_its_earlier_answers_and_no_error_that_a_stop_has_caused() {
+fn a_client_of_redis_gets_its_earlier_replies_and_no_error_that_a_stop_has_caused() {
     use raftkv_api::ErrorCode::{NoLeader, ShuttingDown, Timeout};
     for code in [ShuttingDown, NoLeader, Timeout] {
         let mut talk = talk();
@@ -619,8 +619,8 @@ fn a_client_of_redis_gets_its_earlier_answers_and_no_error_that_a_stop_has_cause
         if code != ShuttingDown {
             talk.on_node_stopping();
         }
-        talk.answer(1, Reply::refused(code, "", None));
-        talk.answer(0, value(&"v".into()));
+        talk.reply(1, Reply::refused(code, "", None));
+        talk.reply(0, value(&"v".into()));
         assert_eq!(talk.pipeline.finished(), None, "an answer is unwritten");
         assert_eq!(talk.hears(), "$1\r\nv\r\n");
         assert_eq!((talk.pipeline.finished(), talk.pending.len()), (Some(CloseReason::Stopping), 0));
@@ -632,6 +632,6 @@ fn a_client_of_redis_gets_its_earlier_answers_and_no_error_that_a_stop_has_cause
 fn a_client_of_redis_learns_of_an_unknown_outcome_at_a_stop() {
     let mut talk = talk();
     talk.says("*2\r\n$4\r\nINCR\r\n$1\r\nk\r\n").on_node_stopping();
-    talk.answer(0, Reply::refused(raftkv_api::ErrorCode::OutcomeUnknown, "", None));
+    talk.reply(0, Reply::refused(raftkv_api::ErrorCode::OutcomeUnknown, "", None));
     assert!(talk.hears().starts_with("-ERR outcome_unknown"));
 }

@@ -15,10 +15,10 @@ fn talk_at(level: u32) -> Talk {
 }
 
 impl Talk {
-    /// Lets the queue interleave its reads, whose answers have this size in the node's state.
-    fn interleaves(&mut self, answer_bytes: usize) -> &mut Talk {
+    /// Lets the queue interleave its reads, whose replies have this size in the node's state.
+    fn interleaves(&mut self, reply_bytes: usize) -> &mut Talk {
         if self.pipeline.requests.has_read_behind_writes() {
-            self.pipeline.requests.interleave_reads(&self.admission, &mut self.pending, |_| Some(answer_bytes));
+            self.pipeline.requests.interleave_reads(&self.admission, &mut self.pending, |_| Some(reply_bytes));
         }
         self
     }
@@ -38,11 +38,11 @@ impl Talk {
     }
 }
 
-/// The answer to a put, whether or not it has travelled as a write group.
-fn answer_put(talk: &mut Talk, index: usize) {
+/// The reply to a put, whether or not it has travelled as a write group.
+fn reply_to_put(talk: &mut Talk, index: usize) {
     let is_group = matches!(talk.pending[index].request, Request::WriteGroup(_));
     let reply = if is_group { results([put_done().result]) } else { put_done() };
-    talk.answer(index, reply);
+    talk.reply(index, reply);
 }
 
 fn results(results: impl IntoIterator<Item = Result<Outcome, Error>>) -> Reply {
@@ -55,26 +55,26 @@ fn reads_between_writes_leave_with_them_and_the_last_read_waits() {
     talk.says(MIXED).interleaves(100);
     assert_eq!((talk.pending.len(), talk.interleaved()), (4, 2));
     assert!(talk.pending.iter().all(|pending| pending.if_not_leading == IfNotLeading::Forward));
-    answer_put(&mut talk, 3);
-    answer_put(&mut talk, 0);
-    talk.answer(1, value(&"old".into()));
+    reply_to_put(&mut talk, 3);
+    reply_to_put(&mut talk, 0);
+    talk.reply(1, value(&"old".into()));
     assert_eq!(talk.asks(), ["get a"], "the last read could otherwise be answered with an older state");
-    talk.answer(0, value(&"1".into()));
+    talk.reply(0, value(&"1".into()));
     assert_eq!((talk.asks(), talk.interleaved()), (vec!["get b".to_string()], 0));
-    talk.answer(0, value(&"2".into()));
+    talk.reply(0, value(&"2".into()));
     assert_eq!(talk.hears(), "OK\n1\nold\nOK\n2\n");
     assert_eq!((talk.admission.requests(), talk.pipeline.requests.held_bytes()), (0, 0));
 }
 
 #[test]
-fn a_read_waits_for_the_writes_in_an_older_cluster_or_if_its_answer_is_large() {
-    for (level, answer_bytes) in [(PIPELINES_LEVEL - 1, 100), (PIPELINES_LEVEL, SMALL_CLIENT_BYTES)] {
-        assert_eq!(talk_at(level).says(MIXED).interleaves(answer_bytes).pending.len(), 1);
+fn a_read_waits_for_the_writes_in_an_older_cluster_or_if_its_reply_is_large() {
+    for (level, reply_bytes) in [(PIPELINES_LEVEL - 1, 100), (PIPELINES_LEVEL, SMALL_CLIENT_BYTES)] {
+        assert_eq!(talk_at(level).says(MIXED).interleaves(reply_bytes).pending.len(), 1);
     }
 }
 
 #[test]
-fn the_answers_of_the_interleaved_reads_in_flight_have_a_bound() {
+fn the_replies_of_the_interleaved_reads_in_flight_have_a_bound() {
     let mut talk = talk_at(PIPELINES_LEVEL);
     talk.says("PUT a 1\nGET a\n".repeat(100)).interleaves(SMALL_CLIENT_BYTES / 10);
     assert_eq!(talk.interleaved(), 9);
@@ -97,10 +97,10 @@ fn a_read_of_many_keys_expects_the_largest_write_in_flight_for_each_of_them() {
 }
 
 #[test]
-fn after_an_answer_above_its_estimate_the_next_reads_wait_for_the_writes() {
+fn after_a_reply_above_its_estimate_the_next_reads_wait_for_the_writes() {
     let mut talk = talk_at(PIPELINES_LEVEL);
     talk.says("PUT a 1\nGET b\nPUT a 2\n").interleaves(100);
-    talk.answer(1, value(&vec![b'v'; SMALL_CLIENT_BYTES].into()));
+    talk.reply(1, value(&vec![b'v'; SMALL_CLIENT_BYTES].into()));
     assert_eq!(talk.says(MIXED).interleaves(100).interleaved(), 0);
 }
 
@@ -122,7 +122,7 @@ fn scripting(level: u32) -> Talk {
     let mut talk = talk_at(level);
     assert_eq!(talk.says(eval("s").repeat(2)).scripts(), [1], "an unknown script pauses the connection");
     for _ in 0..2 {
-        talk.answer(0, Reply { result: number(0), leader: None });
+        talk.reply(0, Reply { result: number(0), leader: None });
     }
     assert_eq!(talk.hears(), ":0\r\n:0\r\n");
     talk
@@ -132,12 +132,12 @@ fn scripting(level: u32) -> Talk {
 fn the_scripts_without_a_result_go_out_again_and_a_later_write_waits_for_all() {
     let mut talk = scripting(PIPELINES_LEVEL);
     assert_eq!(talk.says(eval("s").repeat(4) + "*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\n1\r\n").scripts(), [4]);
-    talk.answer(0, results([number(1), number(2)]));
+    talk.reply(0, results([number(1), number(2)]));
     assert_eq!((talk.scripts(), talk.pending[0].requests), (vec![2], 1), "the metrics have counted them already");
-    talk.answer(0, results([Err(Error::new(ErrorCode::NoSpace, "full"))]));
+    talk.reply(0, results([Err(Error::new(ErrorCode::NoSpace, "full"))]));
     assert_eq!(talk.scripts(), [1]);
-    talk.answer(0, Reply { result: number(4), leader: None });
-    answer_put(&mut talk, 0);
+    talk.reply(0, Reply { result: number(4), leader: None });
+    reply_to_put(&mut talk, 0);
     assert_eq!(talk.hears(), ":1\r\n:2\r\n-OOM no_space: full\r\n:4\r\n+OK\r\n");
     assert_eq!((talk.admission.requests(), talk.pipeline.requests.held_bytes()), (0, 0));
 }
@@ -145,7 +145,7 @@ fn the_scripts_without_a_result_go_out_again_and_a_later_write_waits_for_all() {
 #[test]
 fn an_error_for_a_pipeline_holds_for_each_of_its_scripts() {
     let mut talk = scripting(PIPELINES_LEVEL);
-    talk.says(eval("s").repeat(3)).answer(0, Reply::refused(ErrorCode::OutcomeUnknown, "lost", None));
+    talk.says(eval("s").repeat(3)).reply(0, Reply::refused(ErrorCode::OutcomeUnknown, "lost", None));
     assert_eq!((talk.hears().matches("outcome_unknown").count(), talk.pending.len()), (3, 0));
 }
 

@@ -23,17 +23,17 @@ fn puts_done(count: usize) -> Reply {
 }
 
 #[test]
-fn a_group_ends_at_a_read_or_at_an_answer_of_the_protocol() {
+fn a_group_ends_at_a_read_or_at_a_reply_of_the_protocol() {
     let mut talk = joining(NetLimits::default());
     talk.says("PUT a 1\nDELETE b\nTTL 9s PUT c 1\nPING\nPUT d 1\nGET a\nPUT e 1\nPUT f 1\n");
     assert_eq!(talk.asks(), ["run of 3", "run of 1"]);
-    talk.answer(1, puts_done(1));
+    talk.reply(1, puts_done(1));
     let absent = Ok(Outcome::Deleted { revision: Revision(2), existed: false });
-    talk.answer(0, results(vec![put_done().result, absent, Err(Error::new(ErrorCode::NoSpace, "full"))]));
+    talk.reply(0, results(vec![put_done().result, absent, Err(Error::new(ErrorCode::NoSpace, "full"))]));
     assert_eq!(talk.asks(), ["get a"]);
-    talk.answer(0, value(&"1".into()));
+    talk.reply(0, value(&"1".into()));
     assert_eq!(talk.asks(), ["run of 2"]);
-    talk.answer(0, puts_done(2));
+    talk.reply(0, puts_done(2));
     assert_eq!(talk.hears(), "OK\n(nil)\nERR no_space full\nPONG\nOK\n1\nOK\nOK\n");
     assert_eq!(talk.admission.requests(), 0);
 }
@@ -46,14 +46,14 @@ fn a_cluster_with_an_older_member_gets_no_group() {
 }
 
 #[test]
-fn an_error_for_a_group_and_an_answer_of_another_length_hold_for_each_write() {
+fn an_error_for_a_group_and_a_reply_of_another_length_hold_for_each_write() {
     for (reply, start) in [
         (Reply::refused(ErrorCode::NoLeader, "none", None), "ERR no_leader"),
         (puts_done(3), "ERR outcome_unknown"),
         (put_done(), "ERR outcome_unknown"),
     ] {
         let mut talk = joining(NetLimits::default());
-        talk.says("PUT a 1\nPUT b 1\n").answer(0, reply);
+        talk.says("PUT a 1\nPUT b 1\n").reply(0, reply);
         let heard = talk.hears();
         assert_eq!(heard.lines().map(|line| line.starts_with(start)).collect::<Vec<_>>(), [true; 2], "{heard}");
     }
@@ -64,14 +64,14 @@ fn each_write_of_a_group_counts_against_the_limits_on_requests() {
     let mut talk = joining(NetLimits { requests_max: 3, ..NetLimits::default() });
     assert_eq!(talk.says("PUT a 1\n".repeat(4)).asks(), ["run of 3"]);
     assert!(!talk.pipeline.wants_input(), "backpressure comes before a refusal");
-    talk.answer(0, puts_done(3));
+    talk.reply(0, puts_done(3));
     assert_eq!(talk.hears(), "OK\nOK\nOK\n");
     assert_eq!(talk.asks(), ["run of 1"]);
 
     let mut talk = joining(NetLimits { connection_requests_max: GROUP_WRITES_MAX + 2, ..NetLimits::default() });
     assert_eq!(talk.says("PUT a 1\n".repeat(GROUP_WRITES_MAX + 5)).asks(), ["run of 256", "run of 2"]);
     assert!(!talk.pipeline.wants_input());
-    talk.answer(0, puts_done(GROUP_WRITES_MAX));
+    talk.reply(0, puts_done(GROUP_WRITES_MAX));
     assert_eq!(talk.asks(), ["run of 2", "run of 3"]);
 }
 
@@ -82,7 +82,7 @@ fn many_writes_of_a_redis_client_count_as_one_request_of_the_node() {
     talk.says("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n".repeat(129));
     assert_eq!((talk.asks(), talk.admission.requests()), (vec!["run of 129".to_string()], 3));
     assert_eq!(talk.pending[0].requests, 129, "the metrics count each write");
-    talk.answer(0, puts_done(129));
+    talk.reply(0, puts_done(129));
     assert_eq!((talk.hears(), talk.admission.requests()), ("+OK\r\n".repeat(129), 0));
 }
 
@@ -91,7 +91,7 @@ fn many_sets_count_as_one_request_of_the_node_also_while_the_cluster_has_an_olde
     let mut talk = talk_within(NetLimits::default());
     talk.says("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n".repeat(129));
     assert_eq!((talk.asks().len(), talk.admission.requests()), (129, 3));
-    (0..129).for_each(|_| talk.answer(0, put_done()));
+    (0..129).for_each(|_| talk.reply(0, put_done()));
     assert_eq!((talk.hears(), talk.admission.requests()), ("+OK\r\n".repeat(129), 0));
 }
 
@@ -105,15 +105,15 @@ fn a_waiting_group_is_given_back_when_its_connection_closes() {
 #[test]
 fn a_write_that_arrives_in_parts_joins_the_group_and_leaves_no_trace_in_the_protocol() {
     let set = "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n";
-    for (greeting, write, ping, answers) in [
+    for (greeting, write, ping, replies) in [
         ("PING\n", "PUT key value\n", "PING\n", "PONG\nOK\nPONG\n"),
         ("", set, "*1\r\n$4\r\nPING\r\n", "+OK\r\n+PONG\r\n"),
     ] {
         for cut in 1..write.len() {
             let mut talk = talk();
             talk.pipeline.set_feature_level(WRITE_GROUPS_LEVEL);
-            talk.says(greeting).says(&write[..cut]).says([&write[cut..], ping].concat()).answer(0, puts_done(1));
-            assert_eq!(talk.hears(), answers, "cut at {cut}");
+            talk.says(greeting).says(&write[..cut]).says([&write[cut..], ping].concat()).reply(0, puts_done(1));
+            assert_eq!(talk.hears(), replies, "cut at {cut}");
         }
     }
 }
@@ -134,10 +134,10 @@ fn simple_compound_and_other_writes_in_frames_share_a_group_in_their_order() {
     let mut talk = talk();
     talk.pipeline.set_feature_level(WRITE_GROUPS_LEVEL);
     assert_eq!(talk.says(input).pending[0].request, Request::WriteGroup(Box::new(expected)));
-    talk.answer(0, puts_done(6));
+    talk.reply(0, puts_done(6));
     for id in 1..=6 {
-        let answer = raftkv_wire::take_reply(talk.pipeline.requests.output(), &mut None);
-        assert_eq!(answer, Ok(Some((id, put_done()))));
+        let reply = raftkv_wire::take_reply(talk.pipeline.requests.output(), &mut None);
+        assert_eq!(reply, Ok(Some((id, put_done()))));
     }
     assert_eq!(talk.admission.requests(), 0);
 }

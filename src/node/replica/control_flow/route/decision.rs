@@ -202,7 +202,7 @@ impl<'a> RoutingFacts<'_, 'a> {
         if !self.recipient.takes_any_node() || self.may_read_own_state() {
             return self.choose_node(self.recipient.if_not_leading());
         }
-        // A read round and a set of watches read this node's state after their answer, so the leader can't stand in.
+        // A read round and a set of watches read this node's state after their reply, so the leader can't stand in.
         if self.recipient.origin().is_some_and(|origin| matches!(origin.address, ReplyAddress::Confirmation(_))) {
             self.refuse(ErrorCode::NotLeader, "this node's state serves no reads".to_string())
         } else if let ReadRoute::WatchSet = route {

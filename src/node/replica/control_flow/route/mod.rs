@@ -39,7 +39,7 @@ pub enum Route<'a> {
     Members(MembersRoute<'a>),
 }
 
-/// The kind of a read. It selects the source of the answer, after the confirmation.
+/// The kind of a read. It selects the source of the reply, after the confirmation.
 #[derive(Clone, Copy, Debug)]
 pub enum ReadRoute<'a> {
     /// The store alone.
@@ -174,7 +174,7 @@ impl<'a> Route<'a> {
         }
     }
 
-    /// Whether the answer is a part of an image or of the log.
+    /// Whether the reply is a part of an image or of the log.
     #[inline]
     pub fn exports_data(self) -> bool {
         matches!(self, Route::Backup(_) | Route::Node(NodeRoute::ImageChunk { .. }))

@@ -42,7 +42,7 @@ mod tests;
 use std::time::Duration;
 
 use raftkv_api::access::Caller;
-use raftkv_api::{Answer, Error, ErrorCode, Outcome, Request};
+use raftkv_api::{Error, ErrorCode, Outcome, ReplyResult, Request};
 use raftkv_base::{LogIndex, Moment, NodeId, Space};
 use raftkv_health::Problem;
 use raftkv_interthread::events::ToNet;
@@ -64,8 +64,8 @@ use crate::snapshots::freeze::why_no_snapshot;
 /// The pause between two rounds, and between two steps of a round.
 const ROUND_PAUSE: Duration = Duration::from_secs(1);
 const STEP_PAUSE: Duration = Duration::from_millis(50);
-/// How long the node waits for the leader's answer, for a majority, and for the next percent of a transfer.
-const ANSWER_WAIT_MAX: Duration = Duration::from_secs(2);
+/// How long the node waits for the leader's reply, for a majority, and for the next percent of a transfer.
+const REPLY_WAIT_MAX: Duration = Duration::from_secs(2);
 const MAJORITY_WAIT_MAX: Duration = Duration::from_secs(10);
 const PROGRESS_WAIT_MAX: Duration = Duration::from_secs(60);
 /// How long the node waits for a snapshot that nobody is writing. The check of a large snapshot takes minutes.
@@ -244,7 +244,7 @@ impl SpaceReclaimer {
                 request: Request::Storage,
                 is_interleaved: false,
             });
-            self.phase = Phase::AskingLeader { usage, question: (leader, id), deadline: turn.now + ANSWER_WAIT_MAX };
+            self.phase = Phase::AskingLeader { usage, question: (leader, id), deadline: turn.now + REPLY_WAIT_MAX };
         } else {
             let history_bytes = turn.state.data_and_history_bytes() - turn.state.data_bytes();
             let estimated_bytes = snapshot_bytes(&turn.cluster, turn.state.data_bytes(), history_bytes);
@@ -253,13 +253,13 @@ impl SpaceReclaimer {
         }
     }
 
-    /// Whether this node waits for the answer `id` of the node `from`.
+    /// Whether this node waits for the reply `id` of the node `from`.
     pub fn has_asked(&self, from: NodeId, id: u64) -> bool {
         matches!(self.phase, Phase::AskingLeader { question, .. } if question == (from, id))
     }
 
-    pub fn on_leader_answer(&mut self, turn: &mut TurnContext, answer: Answer, effects: &mut Effects) {
-        let (Phase::AskingLeader { usage, .. }, Ok(Outcome::Storage(stored))) = (self.phase, answer) else { return };
+    pub fn on_leader_reply(&mut self, turn: &mut TurnContext, reply: ReplyResult, effects: &mut Effects) {
+        let (Phase::AskingLeader { usage, .. }, Ok(Outcome::Storage(stored))) = (self.phase, reply) else { return };
         let history_bytes = stored.history.map_or(0, |history| history.stored_bytes);
         let estimated_bytes = snapshot_bytes(&turn.cluster, stored.data_bytes, history_bytes);
         let attempt =

@@ -67,7 +67,7 @@ impl ReclaimRound {
     /// Closes the round, and answers its calls of Defragment with `result`.
     pub fn end(&mut self, state: &StateMachine, result: Result<(), Error>, effects: &mut Effects) {
         if let Some(call) = self.call() {
-            state.shared().status.defragment_calls.answer(call, result);
+            state.shared().status.defragment_calls.reply(call, result);
         }
         self.enter(ReclaimRound::Closed, effects);
     }

@@ -1,6 +1,6 @@
 //! Tells which keep-alives have waited in the log for a long entry.
 //!
-//! A holder sends its next keep-alive only after the answer. So the leader renews the lease when it has applied such a keep-alive.
+//! A holder sends its next keep-alive only after the reply. So the leader renews the lease when it has applied such a keep-alive.
 //! The leader finds these leases by their new marks. A new mark allows no renewal in two cases:
 //!
 //! - A removal of the mark may follow in the log, and end the lease. The leader must then confirm no further keep-alive.

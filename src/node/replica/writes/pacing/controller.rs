@@ -14,7 +14,7 @@
 //! Only a shorter interval can show that the limit has ended. So the interval settles where a few short stalls remain. The probe makes an
 //! early start cheap.
 //!
-//! In a *closed loop*, all clients wait for their answers, so no further request joins a batch, and the interval lowers their rate. A stall
+//! In a *closed loop*, all clients wait for their replies, so no further request joins a batch, and the interval lowers their rate. A stall
 //! hits only those few requests. So after a calm time, the interval shrinks as fast as in a probe.
 
 use std::time::Duration;

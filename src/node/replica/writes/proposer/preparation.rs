@@ -172,7 +172,7 @@ fn usable_level(turn: &TurnContext) -> u32 {
     if turn.may_timestamp() { level } else { level.min(EXPIRY_LEVEL - 1) }
 }
 
-/// The answer to a command that needs a higher level than the usable one. `None`: the level may still rise.
+/// The reply to a command that needs a higher level than the usable one. `None`: the level may still rise.
 #[cold]
 fn lasting_refusal(turn: &TurnContext, levels: Levels) -> Option<Reply> {
     if turn.cluster.raft().usable_space(turn.now) == Space::Exhausted {

@@ -77,7 +77,7 @@ impl EmbeddedConnection {
 
     /// Answers the request on this thread, if the node holds a lease.
     pub fn read_here(&mut self, request: &Request) -> Option<Reply> {
-        self.shared().and_then(|shared| shared.served.answer(request, raftkv_clock::now))
+        self.shared().and_then(|shared| shared.served.reply(request, raftkv_clock::now))
     }
 
     /// The measured stages of requests in the node. `None`: the node is down, or does not measure.

@@ -14,7 +14,7 @@ use raftkv_base::LogIndex;
 use raftkv_base::url::Url;
 use raftkv_client::{Client, ClientSettings, Deadline};
 use raftkv_interthread::events::{ClusterSign, FromNet, OtherCluster};
-use raftkv_net::{Me, MemberQuery, QueryAnswer, SharedRoster};
+use raftkv_net::{Me, MemberQuery, QueryReply, SharedRoster};
 use raftkv_threads::InboxSender;
 use raftkv_tls::Certificates;
 use raftkv_workers::consensus::ConsensusEvent;
@@ -125,7 +125,7 @@ impl CheckedNode {
 
     /// The rules are those of [`CheckedNode::other_cluster`].
     fn ask_as_peer(&self, query: &MemberQuery, url: &Url, round: CheckRound) -> Option<FromNet> {
-        let QueryAnswer { node, cluster_name, report } = query.ask(url).ok()?;
+        let QueryReply { node, cluster_name, report } = query.ask(url).ok()?;
         let own = self.roster.get().known.members.cluster;
         let members = report.members.filter(|members| cluster_name == self.cluster_name && members.cluster != own)?;
         let serves = if members.all().count() == 1 {
@@ -134,7 +134,7 @@ impl CheckedNode {
         } else {
             round == CheckRound::First && report.reaches_majority
         };
-        let sign = if serves { ClusterSign::Serves } else { ClusterSign::Answers };
+        let sign = if serves { ClusterSign::Serves } else { ClusterSign::Replies };
         let other =
             OtherCluster { node, address: url.address.as_str().into(), cluster: members.cluster.to_string(), sign };
         Some(FromNet::OtherCluster(Box::new(other)))
@@ -152,7 +152,7 @@ impl CheckedNode {
             // Old nodes that return later must not stop their successor.
             round == CheckRound::First && (status.leader.is_some() || 2 * (connected + 1) > status.peers.len() + 1)
         };
-        let sign = if serves { ClusterSign::Serves } else { ClusterSign::Answers };
+        let sign = if serves { ClusterSign::Serves } else { ClusterSign::Replies };
         Some(OtherCluster { node: status.id, address: Arc::clone(address), cluster, sign })
     }
 }

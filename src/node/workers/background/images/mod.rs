@@ -50,7 +50,7 @@ pub struct Images {
     held: Vec<HeldImage>,
     /// The number of the last image.
     last: u64,
-    /// The last images that clients have stored. A client repeats its confirmation if the answer was lost.
+    /// The last images that clients have stored. A client repeats its confirmation if the reply was lost.
     stored: VecDeque<u64>,
     /// The last images that this node has given up, each with the reason. A client may ask for them later.
     given_up: VecDeque<(u64, &'static str)>,
@@ -75,7 +75,7 @@ struct HeldImage {
     made: Option<ImageChunk>,
     /// The request that waits for the next chunk.
     asked: Option<u64>,
-    /// The time of the last request, or of its answer.
+    /// The time of the last request, or of its reply.
     asked_at: Moment,
 }
 
@@ -85,12 +85,12 @@ fn estimate(data_bytes: u64, records: u64) -> u64 {
     data_bytes.saturating_sub(32 * records) / 100 * 95
 }
 
-fn answer(request: u64, result: Result<ImageChunk, Error>, outbox: &mut impl EventSink) {
+fn reply(request: u64, result: Result<ImageChunk, Error>, outbox: &mut impl EventSink) {
     let result = result.map(|chunk| Outcome::ImageChunk(Box::new(chunk)));
-    outbox.to_consensus(ConsensusEvent::Answered { request, result });
+    outbox.to_consensus(ConsensusEvent::Replied { request, result });
 }
 
-/// The answer to the last request for an image.
+/// The reply to the last request for an image.
 fn without_data(image: u64, chunk: u32) -> ImageChunk {
     let mut done = ImageChunk::default();
     done.image = image;
@@ -100,7 +100,7 @@ fn without_data(image: u64, chunk: u32) -> ImageChunk {
 }
 
 fn refuse(request: u64, code: ErrorCode, why: impl Into<String>, outbox: &mut impl EventSink) {
-    answer(request, Err(Error::new(code, why)), outbox);
+    reply(request, Err(Error::new(code, why)), outbox);
 }
 
 impl Images {
@@ -123,7 +123,7 @@ impl Images {
             .min()
     }
 
-    /// Begins an image, whose first chunk is the answer to `request`.
+    /// Begins an image, whose first chunk is the reply to `request`.
     pub fn begin(&mut self, now: Moment, request: u64, start: ImageStart, outbox: &mut impl EventSink) {
         let ImageStart { format, state, data_bytes } = start;
         if self.held.len() >= IMAGES_MAX && !self.memory_is_scarce {
@@ -169,7 +169,7 @@ impl Images {
     ) -> Option<(LogIndex, Revision)> {
         let Some(at) = self.held.iter().position(|image| image.number == number) else {
             if self.stored.contains(&number) {
-                answer(request, Ok(without_data(number, chunk)), outbox);
+                reply(request, Ok(without_data(number, chunk)), outbox);
                 return None;
             }
             let why = match self.given_up.iter().find(|(given_up, _)| *given_up == number) {
@@ -184,14 +184,14 @@ impl Images {
         };
         if chunk == ImageChunk::RELEASE {
             self.forget("the client has released the image; begin another one", outbox, |image| image.number == number);
-            answer(request, Ok(without_data(number, chunk)), outbox);
+            reply(request, Ok(without_data(number, chunk)), outbox);
             return None;
         }
         let image = &mut self.held[at];
         image.asked_at = now;
         let next = image.next();
         match &image.made {
-            Some(made) if made.chunk == chunk => answer(request, Ok(made.clone()), outbox),
+            Some(made) if made.chunk == chunk => reply(request, Ok(made.clone()), outbox),
             Some(made) if made.is_last && chunk == next => {
                 let mut done = made.clone();
                 done.chunk = chunk;
@@ -202,7 +202,7 @@ impl Images {
                     self.stored.pop_front();
                 }
                 self.stored.push_back(number);
-                answer(request, Ok(done), outbox);
+                reply(request, Ok(done), outbox);
                 return has_all_keys.then_some((about.last.index, about.revision));
             }
             _ if chunk == next => {
@@ -235,7 +235,7 @@ impl Images {
             self.unneeded.extend(image.chunks.take().map(ImageEncoder::into_state));
         }
         if let Some(request) = image.asked.take() {
-            answer(request, Ok(made.clone()), outbox);
+            reply(request, Ok(made.clone()), outbox);
         }
         image.made = Some(made);
         image.asked_at = now;

@@ -15,13 +15,13 @@ use super::*;
 use crate::background::BackgroundEvent;
 use crate::wal::WalEvent;
 
-/// The answers, each with the number of its request.
+/// The replies, each with the number of its request.
 #[derive(Default)]
-struct Answers(Vec<(u64, Result<Outcome, Error>)>);
+struct Replies(Vec<(u64, Result<Outcome, Error>)>);
 
-impl EventSink for Answers {
+impl EventSink for Replies {
     fn to_consensus(&mut self, event: ConsensusEvent) {
-        if let ConsensusEvent::Answered { request, result } = event {
+        if let ConsensusEvent::Replied { request, result } = event {
             self.0.push((request, result));
         }
     }
@@ -34,7 +34,7 @@ impl EventSink for Answers {
 #[derive(Default)]
 struct Rig {
     images: Images,
-    answers: Answers,
+    replies: Replies,
     now: Moment,
     requests: u64,
 }
@@ -43,10 +43,10 @@ const LAST: LogIndex = LogIndex(9);
 const HOUR: Duration = Duration::from_secs(3600);
 
 impl Rig {
-    /// Returns the answer to the last request, if there is one.
-    fn answer(&mut self) -> Option<Result<ImageChunk, ErrorCode>> {
-        self.images.step(self.now, Pace::AtOnce, 0, &mut self.answers);
-        let (_, result) = self.answers.0.extract_if(.., |(request, _)| *request == self.requests).next()?;
+    /// Returns the reply to the last request, if there is one.
+    fn reply(&mut self) -> Option<Result<ImageChunk, ErrorCode>> {
+        self.images.step(self.now, Pace::AtOnce, 0, &mut self.replies);
+        let (_, result) = self.replies.0.extract_if(.., |(request, _)| *request == self.requests).next()?;
         Some(match result {
             Ok(Outcome::ImageChunk(chunk)) => Ok(*chunk),
             Ok(other) => panic!("{other:?}"),
@@ -69,14 +69,14 @@ impl Rig {
             data_bytes: store.view().bytes(),
         };
         self.requests += 1;
-        self.images.begin(self.now, self.requests, start, &mut self.answers);
-        self.answer().expect("it is answered at once")
+        self.images.begin(self.now, self.requests, start, &mut self.replies);
+        self.reply().expect("it is answered at once")
     }
 
     fn ask(&mut self, image: u64, chunk: u32) -> (Option<(LogIndex, Revision)>, Result<ImageChunk, ErrorCode>) {
         self.requests += 1;
-        let stored = self.images.on_request(self.now, self.requests, (image, chunk), &mut self.answers);
-        (stored, self.answer().expect("it is answered at once"))
+        let stored = self.images.on_request(self.now, self.requests, (image, chunk), &mut self.replies);
+        (stored, self.reply().expect("it is answered at once"))
     }
 }
 
@@ -99,7 +99,7 @@ fn the_chunks_come_in_order_each_as_often_as_it_is_asked_for_until_the_client_ha
     assert_eq!(rig.ask(image, 1).1, Err(ErrorCode::BadArguments));
     let (stored, done) = rig.ask(image, 3);
     assert_eq!((stored, done.unwrap().data.len()), (Some((LAST, Revision(3))), 0));
-    // The answer was lost.
+    // The reply was lost.
     let (stored, done) = rig.ask(image, 3);
     assert_eq!((stored, done.unwrap().data.len()), (None, 0), "one backup is noted once");
     assert_eq!(rig.images.due_at(), None, "nothing is left");
@@ -175,15 +175,15 @@ fn a_complete_but_unconfirmed_image_frees_its_slot_for_another_image() {
 }
 
 #[test]
-fn a_request_that_is_repeated_before_its_answer_replaces_the_earlier_one() {
+fn a_request_that_is_repeated_before_its_reply_replaces_the_earlier_one() {
     let mut rig = Rig::default();
     let image = rig.begin("").unwrap().image;
     for request in [10, 11] {
-        rig.images.on_request(rig.now, request, (image, 1), &mut rig.answers);
+        rig.images.on_request(rig.now, request, (image, 1), &mut rig.replies);
     }
-    rig.images.step(rig.now, Pace::AtOnce, 0, &mut rig.answers);
-    let answers: Vec<_> = rig.answers.0.iter().map(|(request, result)| (*request, result.is_ok())).collect();
-    assert_eq!(answers, [(10, false), (11, true)]);
+    rig.images.step(rig.now, Pace::AtOnce, 0, &mut rig.replies);
+    let replies: Vec<_> = rig.replies.0.iter().map(|(request, result)| (*request, result.is_ok())).collect();
+    assert_eq!(replies, [(10, false), (11, true)]);
 }
 
 /// The backup may be wrong, although its bytes are those that the node has sent.
@@ -192,10 +192,10 @@ fn a_client_that_confirms_an_image_of_a_wrong_state_gets_an_error() {
     let mut rig = Rig::default();
     let image = rig.begin("").unwrap().image;
     assert!(rig.ask(image, 1).1.is_ok() && rig.ask(image, 2).1.unwrap().is_last);
-    rig.images.on_memory(true, &mut rig.answers);
-    rig.images.on_wrong_state(LAST.prev(), &mut rig.answers);
-    assert_eq!(rig.images.on_request(rig.now, 10, (image, 3), &mut rig.answers), None);
-    let [(10, Err(error))] = &rig.answers.0[..] else { panic!("{:?}", rig.answers.0) };
+    rig.images.on_memory(true, &mut rig.replies);
+    rig.images.on_wrong_state(LAST.prev(), &mut rig.replies);
+    assert_eq!(rig.images.on_request(rig.now, 10, (image, 3), &mut rig.replies), None);
+    let [(10, Err(error))] = &rig.replies.0[..] else { panic!("{:?}", rig.replies.0) };
     assert!(error.code == ErrorCode::NoSnapshot && error.message.contains("is damaged"), "{error}");
 }
 
@@ -203,18 +203,18 @@ fn a_client_that_confirms_an_image_of_a_wrong_state_gets_an_error() {
 fn scarce_memory_and_a_wrong_state_end_images_at_once() {
     let mut rig = Rig::default();
     let image = rig.begin("").unwrap().image;
-    rig.images.on_request(rig.now, 10, (image, 1), &mut rig.answers);
-    rig.images.on_wrong_state(LAST, &mut rig.answers);
-    assert!(rig.answers.0.is_empty(), "the state was right up to its last entry");
-    rig.images.on_wrong_state(LAST.prev(), &mut rig.answers);
-    let (10, Err(error)) = &rig.answers.0[0] else { panic!("{:?}", rig.answers.0) };
+    rig.images.on_request(rig.now, 10, (image, 1), &mut rig.replies);
+    rig.images.on_wrong_state(LAST, &mut rig.replies);
+    assert!(rig.replies.0.is_empty(), "the state was right up to its last entry");
+    rig.images.on_wrong_state(LAST.prev(), &mut rig.replies);
+    let (10, Err(error)) = &rig.replies.0[0] else { panic!("{:?}", rig.replies.0) };
     assert!(error.code == ErrorCode::NoSnapshot && error.message.contains("damaged"), "{error}");
     let image = rig.begin("").unwrap().image;
-    rig.images.on_memory(true, &mut rig.answers);
+    rig.images.on_memory(true, &mut rig.replies);
     assert_eq!(rig.ask(image, 1).1, Err(ErrorCode::NoSnapshot));
     assert_eq!(rig.begin(""), Err(ErrorCode::Busy));
     assert_eq!(rig.images.take_unneeded().count(), 3);
-    rig.images.on_memory(false, &mut rig.answers);
+    rig.images.on_memory(false, &mut rig.replies);
     assert!(rig.begin("").is_ok());
 }
 
@@ -223,9 +223,9 @@ fn an_idle_image_leaves_the_progress_and_later_gives_way_if_copies_are_costly() 
     let mut rig = Rig::default();
     let image = rig.begin("").unwrap().image;
     assert_eq!([rig.now, rig.now + PAUSED_AFTER].map(|now| rig.images.percent(now).is_some()), [true, false]);
-    rig.images.give_up_abandoned(rig.now + ABANDONED_AFTER / 2, &mut rig.answers);
+    rig.images.give_up_abandoned(rig.now + ABANDONED_AFTER / 2, &mut rig.replies);
     assert!(rig.ask(image, 0).1.is_ok());
-    rig.images.give_up_abandoned(rig.now + ABANDONED_AFTER, &mut rig.answers);
+    rig.images.give_up_abandoned(rig.now + ABANDONED_AFTER, &mut rig.replies);
     assert_eq!(rig.ask(image, 0).1.unwrap_err(), ErrorCode::NoSnapshot);
     assert_eq!(rig.images.take_unneeded().count(), 1);
 }

@@ -105,7 +105,7 @@ impl SlowLog {
         self.stages.recorder.note(Incident::new(IncidentKind::WritingSnapshot, since, self.stages.now()));
     }
 
-    pub fn answer(&mut self, command: SlowCommand, caller: Caller) -> SlowList {
+    pub fn reply(&mut self, command: SlowCommand, caller: Caller) -> SlowList {
         self.step();
         let (now, recorder) = (self.throttled.0, &self.stages.recorder);
         if command == SlowCommand::Reset {

@@ -67,11 +67,11 @@ fn an_install_ends_an_older_snapshot_that_is_being_written() {
     assert!(snapshotter.due_at().is_some(), "the next one begins");
 }
 
-/// Counts the answers to clients.
+/// Counts the replies to clients.
 #[derive(Default)]
-struct Answers(usize);
+struct Replies(usize);
 
-impl EventSink for Answers {
+impl EventSink for Replies {
     fn to_consensus(&mut self, event: ConsensusEvent) {
         self.0 += usize::from(matches!(event, ConsensusEvent::SnapshotEnded(_)));
     }
@@ -86,20 +86,20 @@ impl EventSink for Answers {
 fn only_the_result_of_a_long_check_answers_another_request() {
     for (check_ms, is_known) in [(900, false), (1100, true)] {
         let mut snapshotter = Snapshotter::new(two_snapshots(), None, Pace::AtOnce);
-        let (mut answers, mut now) = (Answers::default(), Moment::ZERO);
-        let mut ask = |now, answers: &mut Answers| {
-            let before = answers.0;
-            snapshotter.on_wanted(now, LogIndex(6), answers).unwrap();
-            let is_answered = answers.0 > before;
-            snapshotter.step(now + Duration::from_millis(check_ms), answers).unwrap();
-            assert_eq!(answers.0, before + 1);
-            is_answered
+        let (mut replies, mut now) = (Replies::default(), Moment::ZERO);
+        let mut ask = |now, replies: &mut Replies| {
+            let before = replies.0;
+            snapshotter.on_wanted(now, LogIndex(6), replies).unwrap();
+            let has_reply = replies.0 > before;
+            snapshotter.step(now + Duration::from_millis(check_ms), replies).unwrap();
+            assert_eq!(replies.0, before + 1);
+            has_reply
         };
-        assert!(!ask(now, &mut answers), "the snapshot is not checked yet");
+        assert!(!ask(now, &mut replies), "the snapshot is not checked yet");
         now = now + Duration::from_millis(check_ms + 20);
-        assert_eq!(ask(now, &mut answers), is_known, "{check_ms} ms");
+        assert_eq!(ask(now, &mut replies), is_known, "{check_ms} ms");
         now = now + Duration::from_secs(5);
-        assert!(!ask(now, &mut answers), "the check is too old");
+        assert!(!ask(now, &mut replies), "the check is too old");
     }
 }
 
@@ -153,8 +153,8 @@ fn a_confirmed_snapshot_is_sent_rather_than_a_newer_one() {
     for _ in 0..6 {
         for read in rig.receive(3, 2, wanted.clone()).raft.snapshot_reads {
             let part = snapshots.read(&read).unwrap().expect("both are new enough");
-            let answer = rig.on_disk(DiskEvent::SnapshotRead { to: read.to, part });
-            sent.extend(answer.net.iter().filter_map(sent_in));
+            let reply = rig.on_disk(DiskEvent::SnapshotRead { to: read.to, part });
+            sent.extend(reply.net.iter().filter_map(sent_in));
         }
     }
     assert!(!sent.is_empty() && sent.iter().all(|last| *last == noop(4, 2).id()), "{sent:?}");

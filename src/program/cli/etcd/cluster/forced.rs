@@ -77,7 +77,7 @@ fn check_voters_are_gone(query: &MemberQuery, members: &Members, urls: &[Url]) -
     for (url, answer) in urls.iter().zip(query.ask_all(urls)) {
         let runs = match answer {
             Ok(answer) => answer.report.members.is_some_and(|theirs| theirs.cluster == members.cluster),
-            Err(QueryError::Unanswered(_)) => true,
+            Err(QueryError::NoReply(_)) => true,
             Err(QueryError::Unreachable(_)) => false,
         };
         if runs {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use raftkv_base::profile::{hashed_id, url_texts};
 use raftkv_base::url::Url;
 use raftkv_base::{InstanceId, LogIndex, Member, Members, NodeId};
-use raftkv_net::{MemberQuery, QueryAnswer, QueryError};
+use raftkv_net::{MemberQuery, QueryError, QueryReply};
 use raftkv_wire::ClusterReport;
 
 use super::initial::{InitialCluster, are_same_urls};
@@ -41,7 +41,7 @@ impl RunningCluster {
         let mut failures = Vec::new();
         for (url, answer) in urls.iter().zip(query.ask_all(urls)) {
             match answer {
-                Ok(QueryAnswer {
+                Ok(QueryReply {
                     cluster_name,
                     report: ClusterReport { members: Some(members), index, level, .. },
                     ..
@@ -50,10 +50,10 @@ impl RunningCluster {
                 }
                 Ok(_) => failures.push(format!("{url}: it belongs to no cluster yet")),
                 // etcd takes the query for an incomplete request in HTTP.
-                Err(QueryError::Unanswered(error)) if error.kind() == std::io::ErrorKind::TimedOut => failures.push(
+                Err(QueryError::NoReply(error)) if error.kind() == std::io::ErrorKind::TimedOut => failures.push(
                     format!("{url}: it does not answer; etcd may run there, and raftkv can't join members of etcd"),
                 ),
-                Err(QueryError::Unreachable(error) | QueryError::Unanswered(error)) => {
+                Err(QueryError::Unreachable(error) | QueryError::NoReply(error)) => {
                     failures.push(format!("{url}: {error}"))
                 }
             }

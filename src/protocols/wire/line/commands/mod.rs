@@ -1,4 +1,4 @@
-//! Commands: reads one line, and checks it. Pure. Nothing here runs a command; `answers.rs` writes the answers.
+//! Commands: reads one line, and checks it. Pure. Nothing here runs a command; `replies.rs` writes the replies.
 //! [`write_put`] writes the line of a `PUT`.
 
 use std::mem::take;
@@ -7,18 +7,18 @@ use bytes::{BufMut, Bytes, BytesMut};
 use raftkv_api::past::PagedVersions;
 use raftkv_api::{Action, Credentials, Error, ErrorCode, PagedScan, ReadBy, Request, ScanContent, Watch, WriteId};
 
-use super::answers::LineForm;
 use super::encoding::{looks_wide, without_mark};
 use super::foreign::{Alternative, instead_of};
 use super::front::Modifiers;
 use super::history::parse_history;
 use super::leases::parse_lease;
 use super::ranges::{parse_extent, parse_listing, parse_watch};
+use super::replies::LineForm;
 use super::words::{parsed, shown, shown_verb, take_verb};
 use raftkv_api::quoting::Purpose;
 use raftkv_api::quoting::{bad_arguments, read_value, take_word, write_key, write_quoted, write_value};
 
-/// The answer to HELP.
+/// The reply to HELP.
 pub const HELP: &str = "\
 PUT key value       stores the value; the rest of the line is the value. Answers OK
 GET key             answers the value, or (nil)
@@ -87,7 +87,7 @@ pub enum LineCommand {
     Watch(Watch),
     /// `TRACE` before a command that is neither traced itself, nor a watch, nor `QUIT`.
     Traced(Box<LineCommand>),
-    /// `TXN`. It gets no answer.
+    /// `TXN`. It gets no reply.
     Begin {
         id: Option<WriteId>,
     },
@@ -96,7 +96,7 @@ pub enum LineCommand {
     Ping,
     Help,
     Quit,
-    /// A line of spaces, or a line inside a transaction. It gets no answer.
+    /// A line of spaces, or a line inside a transaction. It gets no reply.
     Empty,
 }
 

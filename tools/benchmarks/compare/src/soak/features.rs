@@ -25,7 +25,7 @@ const LEASE_TTL: Duration = Duration::from_secs(30);
 const LEASES_PER_EXPIRY: u32 = 10;
 const KEYS_OF_LEASE: usize = 20;
 /// The longest wait for an answer or an event. Each change of the leader can delay an expiry by a whole TTL.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(180);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(180);
 /// Much longer than a run and an election.
 const GRPC_OUTAGE_MAX: Duration = Duration::from_secs(120);
 const GRPC_RUN: Duration = Duration::from_secs(10);
@@ -36,7 +36,7 @@ const GRPC_KEYS_MAX: u64 = 10_000;
 /// Puts keys under a lease, and lets it expire or ends it. A set of watches must report each put and each delete, and the
 /// history must have the values in between. Returns a sentence about the result.
 pub fn cycle_leases(addresses: Vec<String>, certificates: Certificates, clock: &RunClock) -> io::Result<String> {
-    let settings = ClientSettings { timeout: ANSWER_TIMEOUT, ..ClientSettings::default() };
+    let settings = ClientSettings { timeout: REPLY_TIMEOUT, ..ClientSettings::default() };
     let mut client = Client::with_tls(addresses, settings, certificates);
     let mut set = client.watch_set();
     set.add(Watch::prefix("leased/")).map_err(io::Error::other)?;
@@ -74,7 +74,7 @@ fn cycle(client: &mut Client, set: &mut WatchSet, number: u32) -> Result<(), Box
 }
 
 fn next_changes(set: &mut WatchSet) -> Result<Vec<Change>, Box<dyn std::error::Error>> {
-    match set.next_within(ANSWER_TIMEOUT)? {
+    match set.next_within(REPLY_TIMEOUT)? {
         Some(WatchEvent::Changed { changes, .. }) => Ok(changes),
         other => Err(format!("the watch gave {other:?} instead of a change").into()),
     }

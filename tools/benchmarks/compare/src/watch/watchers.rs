@@ -19,7 +19,7 @@ use crate::grpc::{GrpcConnection, READ_BYTES, connect, read_some};
 /// The client library's wait.
 const POLL_WAIT: Duration = Duration::from_secs(5);
 /// The timeout for the events after the last write.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often the thread checks whether the load has ended.
 const TICK: Duration = Duration::from_millis(50);
 
@@ -78,7 +78,7 @@ impl Watchers {
             }
             load.join().expect("the load does not panic")
         })?;
-        let until = Instant::now() + ANSWER_TIMEOUT;
+        let until = Instant::now() + REPLY_TIMEOUT;
         while self.watchers.iter().any(|watcher| watcher.events.len() < expected) && Instant::now() < until {
             self.serve(&mut ready, begun)?;
         }

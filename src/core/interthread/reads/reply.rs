@@ -1,4 +1,4 @@
-//! Builds the answer to a read from the state at one revision. Pure. Consensus calls it, and so do the threads that
+//! Builds the reply to a read from the state at one revision. Pure. Consensus calls it, and so do the threads that
 //! read by lease.
 
 use raftkv_api::{Error, ErrorCode, KeyRange, Leader, Order, Outcome, Reply, Request, Scan};
@@ -11,7 +11,7 @@ use super::refusals::{of_routine, revision_error};
 /// The bytes of a frame that are reserved for everything except the keys of a listing.
 const FRAME_SLACK_BYTES: usize = 4 * 1024;
 
-pub fn answer(permit: &Permit<'_, Request>, leader: Option<Leader>) -> Reply {
+pub fn reply(permit: &Permit<'_, Request>, leader: Option<Leader>) -> Reply {
     Reply { result: read(permit), leader }
 }
 

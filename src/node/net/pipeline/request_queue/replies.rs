@@ -1,10 +1,10 @@
-//! Stores the answers to a connection's requests, and encodes the answers in the order of the requests.
+//! Stores the replies to a connection's requests, and encodes the replies in the order of the requests.
 //!
-//! Each request has a *slot* in the connection's request queue. The answer waits in this slot, not yet encoded.
-//! Encoding copies the answer into the output buffer, so the queue encodes only while that buffer is below its target
+//! Each request has a *slot* in the connection's request queue. The reply waits in this slot, not yet encoded.
+//! Encoding copies the reply into the output buffer, so the queue encodes only while that buffer is below its target
 //! size. A client that reads slowly therefore causes few copies.
 //!
-//! A long answer, such as a listing, comes in *parts*. The queue fetches each part with a separate request.
+//! A long reply, such as a listing, comes in *parts*. The queue fetches each part with a separate request.
 //!
 //! The connection's event loop runs this code. The code does no I/O and reads no clock.
 
@@ -13,10 +13,10 @@ use raftkv_api::{ErrorCode, Outcome, Reply};
 use raftkv_base::limits::SMALL_CLIENT_BYTES;
 use raftkv_base::lowered;
 use raftkv_interthread::events::reply_cost_bytes;
-use raftkv_interthread::memory_shares::SMALL_ANSWER_BYTES;
-use raftkv_wire::protocol::{AnswerLength, AnswerRemainder, Protocol};
+use raftkv_interthread::memory_shares::SMALL_REPLY_BYTES;
+use raftkv_wire::protocol::{Protocol, ReplyLength, ReplyRemainder};
 
-use super::deferred_read::AnswerFate;
+use super::deferred_read::ReplyFate;
 use super::{RequestKind, RequestState, group_slots};
 use crate::{Admission, MemoryPressure, RequestQueue};
 
@@ -28,15 +28,15 @@ fn is_watch_page(reply: &Reply) -> bool {
 }
 
 impl RequestQueue {
-    /// Stores the answer to the [`PendingRequest`](super::PendingRequest) with this `sequence`. Under memory pressure, a
-    /// read with a large answer waits. If it can't wait, and the pressure is critical, it gets `busy`.
+    /// Stores the reply to the [`PendingRequest`](super::PendingRequest) with this `sequence`. Under memory pressure, a
+    /// read with a large reply waits. If it can't wait, and the pressure is critical, it gets `busy`.
     pub fn on_reply(&mut self, sequence: u64, mut reply: Reply, admission: &mut Admission) {
         self.user.leave_home(&mut reply);
         let index = sequence.checked_sub(self.first_sequence).and_then(|index| usize::try_from(index).ok());
         if self.scripts.is_in_flight()
             && let Some(index) = index
         {
-            self.answer_later_scripts(index, &mut reply, admission);
+            self.reply_to_later_scripts(index, &mut reply, admission);
         }
         let Some(slot) = index.and_then(|index| self.slots.get_mut(index)) else {
             return log::error!(target: LOG_TARGET, "net: an answer for sequence {sequence}, which waits for none");
@@ -46,28 +46,28 @@ impl RequestQueue {
         };
         self.bytes.remove(bytes);
         let is_write = kind == RequestKind::Write;
-        let is_in_parts = slot.length == AnswerLength::Parts;
+        let is_in_parts = slot.length == ReplyLength::Parts;
         let mut others_bytes = self.held_bytes - cost_bytes;
         let mut reply_bytes = reply_cost_bytes(&reply);
         if !is_write {
-            self.expected_answer_bytes = reply_bytes.max(self.expected_answer_bytes / 2);
-            self.last_answer_bytes = reply_bytes;
+            self.expected_reply_bytes = reply_bytes.max(self.expected_reply_bytes / 2);
+            self.last_reply_bytes = reply_bytes;
         }
-        // A write has taken effect, so its answer must reach the client. An answer in parts can't be refused halfway.
+        // A write has taken effect, so its reply must reach the client. A reply in parts can't be refused halfway.
         let mut may_be_refused = !is_write && !is_in_parts && admission.memory_pressure() == MemoryPressure::Critical;
         if kind == RequestKind::InterleavedRead {
             // Other clients may have enlarged the values since the estimate, and this read can't wait for memory.
             let is_overfull = others_bytes + reply_bytes > self.limits.connection_buffered_bytes_max;
-            may_be_refused = (may_be_refused || is_overfull) && reply_bytes > bytes.reserved_answer_bytes;
+            may_be_refused = (may_be_refused || is_overfull) && reply_bytes > bytes.reserved_reply_bytes;
         } else if !self.deferred.is_none() {
             match self.deferred.on_reply(sequence, &reply, reply_bytes, admission.memory_pressure()) {
-                AnswerFate::Undecided => {}
-                AnswerFate::Kept { reserved_bytes } => {
+                ReplyFate::Undecided => {}
+                ReplyFate::Kept { reserved_bytes } => {
                     others_bytes -= reserved_bytes;
-                    self.held_answer_bytes -= reserved_bytes;
+                    self.held_reply_bytes -= reserved_bytes;
                     may_be_refused = false;
                 }
-                AnswerFate::Dropped(read) => {
+                ReplyFate::Dropped(read) => {
                     let (request, if_not_leading) = *read;
                     self.held_bytes = others_bytes + request.describe().memory_bytes();
                     slot.state = RequestState::NextPart { request, if_not_leading };
@@ -76,21 +76,21 @@ impl RequestQueue {
             }
         }
         let has_missed_estimate = kind == RequestKind::InterleavedRead
-            && (reply_bytes > bytes.reserved_answer_bytes + SMALL_ANSWER_BYTES
+            && (reply_bytes > bytes.reserved_reply_bytes + SMALL_REPLY_BYTES
                 || reply.result.as_ref().is_err_and(|error| error.code == ErrorCode::Busy));
         if may_be_refused && others_bytes + reply_bytes > lowered!(SMALL_CLIENT_BYTES) && !is_watch_page(&reply) {
-            admission.count_refused_answer();
+            admission.count_refused_reply();
             let message = "unread answers take up all the memory for answers; try again";
             reply = Reply::refused(ErrorCode::Busy, message, None);
             reply_bytes = reply_cost_bytes(&reply);
         }
         self.held_bytes = others_bytes + reply_bytes;
-        self.held_answer_bytes += reply_bytes;
-        slot.state = RequestState::Answered { reply, cost_bytes: reply_bytes };
+        self.held_reply_bytes += reply_bytes;
+        slot.state = RequestState::Replied { reply, cost_bytes: reply_bytes };
         if has_missed_estimate {
             self.suspend_interleaving();
         }
-        // An answer in parts stays in flight until its last part, so that no write comes between its parts.
+        // A reply in parts stays in flight until its last part, so that no write comes between its parts.
         if kind != RequestKind::Read {
             self.in_flight.end_write();
         } else if !is_in_parts {
@@ -98,9 +98,9 @@ impl RequestQueue {
         }
     }
 
-    /// Encodes the answers at the front of the queue and removes their slots, until the output has reached its target
+    /// Encodes the replies at the front of the queue and removes their slots, until the output has reached its target
     /// size.
-    pub(super) fn write_answers(&mut self, protocol: &mut dyn Protocol, pressure: MemoryPressure) {
+    pub(super) fn write_replies(&mut self, protocol: &mut dyn Protocol, pressure: MemoryPressure) {
         while self.has_output_space(pressure)
             && let Some(slot) = self.slots.front_mut()
         {
@@ -109,29 +109,29 @@ impl RequestQueue {
                 | RequestState::Dispatched { .. }
                 | RequestState::NextPart { .. }
                 | RequestState::Aborted => break,
-                RequestState::Encoded(answer) => {
-                    self.held_bytes -= answer.len();
-                    self.output.extend_from_slice(answer);
+                RequestState::Encoded(encoded) => {
+                    self.held_bytes -= encoded.len();
+                    self.output.extend_from_slice(encoded);
                 }
-                RequestState::Answered { reply, cost_bytes } => {
+                RequestState::Replied { reply, cost_bytes } => {
                     self.held_bytes -= *cost_bytes;
-                    self.held_answer_bytes -= *cost_bytes;
+                    self.held_reply_bytes -= *cost_bytes;
                     let rest = match slot.group_writes {
-                        0 => protocol.answer(reply, &mut self.output),
-                        writes => group_slots::answer_each(writes, reply, protocol, &mut self.output),
+                        0 => protocol.reply(reply, &mut self.output),
+                        writes => group_slots::reply_to_each(writes, reply, protocol, &mut self.output),
                     };
                     match rest {
-                        AnswerRemainder::Nothing => {}
-                        AnswerRemainder::Part { request, if_not_leading } => {
+                        ReplyRemainder::Nothing => {}
+                        ReplyRemainder::Part { request, if_not_leading } => {
                             assert_eq!(
                                 slot.length,
-                                AnswerLength::Parts,
+                                ReplyLength::Parts,
                                 "a protocol announces which answers have parts"
                             );
                             let request = match self.user.enter_home(request) {
                                 Ok(request) => request,
                                 Err(error) => {
-                                    // The next pass encodes this error as the last part of the answer.
+                                    // The next pass encodes this error as the last part of the reply.
                                     reply.result = Err(error);
                                     *cost_bytes = 0;
                                     continue;
@@ -141,13 +141,13 @@ impl RequestQueue {
                             slot.state = RequestState::NextPart { request, if_not_leading };
                             break;
                         }
-                        AnswerRemainder::Close => {
+                        ReplyRemainder::Close => {
                             slot.state = RequestState::Aborted;
                             self.next_to_dispatch = self.slots.len();
                             break;
                         }
                     }
-                    // An answer in parts stops counting as a read in flight only now. If the request was refused before
+                    // A reply in parts stops counting as a read in flight only now. If the request was refused before
                     // its dispatch, it has never counted as a read in flight. `has_parts_in_flight` is then false.
                     if slot.has_parts_in_flight {
                         self.in_flight.end_read();
@@ -177,14 +177,14 @@ impl RequestQueue {
             ) {
                 let cost_bytes = reply_cost_bytes(refusal);
                 self.held_bytes += cost_bytes;
-                self.held_answer_bytes += cost_bytes;
-                slot.state = RequestState::Answered { reply: refusal.clone(), cost_bytes };
+                self.held_reply_bytes += cost_bytes;
+                slot.state = RequestState::Replied { reply: refusal.clone(), cost_bytes };
             }
         }
         self.shared_output_bytes = 0;
         let mut written = self.output.split();
         while !self.slots.is_empty() && !self.is_aborted() {
-            self.write_answers(protocol, MemoryPressure::Low);
+            self.write_replies(protocol, MemoryPressure::Low);
             written.unsplit(self.output.split());
         }
         written

@@ -1,6 +1,8 @@
-//! Computes the answer to a confirmed read from the applied state.
+//! Computes the reply to a confirmed read from the applied state.
 
-use raftkv_api::{Answer, Instruction, InstructionResult, Leader, Outcome, Reply, Request, RoutineResult, TimeLeft};
+use raftkv_api::{
+    Instruction, InstructionResult, Leader, Outcome, Reply, ReplyResult, Request, RoutineResult, TimeLeft,
+};
 use raftkv_base::Moment;
 use raftkv_interthread::reads::{Permit, of_routine};
 use raftkv_kv::{LeaseEnds, View};
@@ -27,14 +29,14 @@ impl ReadClock<'_> {
     }
 
     /// `logged` finds the time left by the log alone, at the given cluster time.
-    fn time_left(&mut self, view: View<'_>, logged: impl FnOnce(u64) -> Option<TimeLeft>) -> Answer {
+    fn time_left(&mut self, view: View<'_>, logged: impl FnOnce(u64) -> Option<TimeLeft>) -> ReplyResult {
         let (now_ms, ends) = self.sample();
         let left = logged(now_ms).map(|logged| view.time_left_by(&ends, logged, now_ms));
         Ok(Outcome::TimeLeft { revision: view.revision(), left })
     }
 }
 
-/// Answers a confirmed read. `None`: the answer needs more than the state and the cluster time.
+/// Answers a confirmed read. `None`: the reply needs more than the state and the cluster time.
 pub(super) fn read(
     cluster: &ClusterState,
     state: &StateMachine,
@@ -45,9 +47,9 @@ pub(super) fn read(
     let Route::Read(route) = Route::from_request(permit.read()) else { return None };
     let view = permit.view();
     let result = match route {
-        ReadRoute::Keys => return Some(raftkv_interthread::reads::answer(permit, leader)),
+        ReadRoute::Keys => return Some(raftkv_interthread::reads::reply(permit, leader)),
         ReadRoute::Changes => {
-            return why_no_history(cluster).or_else(|| Some(raftkv_interthread::reads::answer(permit, leader)));
+            return why_no_history(cluster).or_else(|| Some(raftkv_interthread::reads::reply(permit, leader)));
         }
         ReadRoute::KeyTimeLeft(key) => clock.time_left(view, |now_ms| view.key_time_left(key, now_ms)),
         ReadRoute::LeaseTimeLeft(lease) => clock.time_left(view, |now_ms| view.lease_time_left(lease, now_ms)),
@@ -58,7 +60,7 @@ pub(super) fn read(
                 view.read_routine_by(&ends, routine, now_ms, permit.listed_owner())
             }
         }),
-        // The watch engine takes this answer as the confirmation, and then serves the call.
+        // The watch engine takes this reply as the confirmation, and then serves the call.
         ReadRoute::WatchSet => match why_no_history(cluster) {
             Some(refusal) => return Some(refusal),
             None => Ok(Outcome::WatchSet { revision: view.revision(), page: Box::default() }),

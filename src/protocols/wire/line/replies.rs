@@ -13,14 +13,14 @@ use raftkv_base::{brief, counted};
 use super::timelines::timelines_text;
 use raftkv_api::quoting::{sentence, write_key, write_value};
 
-/// The form of an answer, which the command chooses.
+/// The form of a reply, which the command chooses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LineForm {
     /// A transaction stands for a single command, and is answered in one line.
     Plain,
-    /// The answer to `COMMIT`.
+    /// The reply to `COMMIT`.
     Block,
-    /// The answer to `STAT`.
+    /// The reply to `STAT`.
     Stat,
 }
 
@@ -43,7 +43,7 @@ pub fn write_reply_as(form: LineForm, reply: &Reply, out: &mut BytesMut) {
     }
 }
 
-/// Appends an answer: one line, or one line for each key. The caller ends a listing with `END` or with an error.
+/// Appends a reply: one line, or one line for each key. The caller ends a listing with `END` or with an error.
 pub fn write_reply(reply: &Reply, out: &mut BytesMut) {
     match &reply.result {
         Ok(outcome) => write_outcome(outcome, out),
@@ -106,7 +106,7 @@ fn write_outcome(outcome: &Outcome, out: &mut BytesMut) {
     }
 }
 
-/// Appends the answer to `GET`.
+/// Appends the reply to `GET`.
 pub fn write_found(value: Option<&[u8]>, out: &mut BytesMut) {
     match value {
         Some(value) => write_value(value, out),
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_take_a_line_each() {
+    fn replies_take_a_line_each() {
         let found = |value: &'static str| {
             let found = Found { value: value.into(), create_revision: REVISION, mod_revision: REVISION, version: 1 };
             Ok(Outcome::Value { revision: REVISION, found: Some(found) })
@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn every_answer_ends_its_line_and_only_its_lines() {
+    fn every_reply_ends_its_line_and_only_its_lines() {
         for seed in 0..5000 {
             let reply = testing::reply(&mut Random::new(seed));
             let lines = match &reply.result {
