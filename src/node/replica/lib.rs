@@ -10,6 +10,9 @@
 //! The module `control_flow` defines [`Replica`], orders the steps of a turn, and routes the requests. The logic is in
 //! components with private fields. The components share one `TurnContext`, and a component that only reads gets no write access to it.
 //!
+//! The comments of the components' fields state the invariants that hold between two turns. The simulator and the unit tests assert
+//! them after each turn with `Replica::check_invariants`, which a normal build leaves out.
+//!
 //! | module | content |
 //! |---|---|
 //! | `control_flow` | the [`Replica`]: its events, the steps of its turn, and its router |

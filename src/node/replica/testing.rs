@@ -149,6 +149,8 @@ impl Rig {
         self.replica.begin_turn(self.now);
         event(&mut self.replica, &mut effects);
         self.replica.end_turn(ApplyPolicy::Now, &mut effects);
+        #[cfg(test)]
+        self.replica.check_invariants();
         if let Some(seq) = effects.raft.persists.last().map(|persist| persist.seq) {
             self.persisted(seq, &mut effects);
         }

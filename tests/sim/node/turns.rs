@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 
+use raftkv_base::guard;
 use raftkv_interthread::events::FromNet;
 use raftkv_raft::Persist;
 use raftkv_workers::background::BackgroundEvent;
@@ -135,6 +136,10 @@ impl World {
         let clock = || if has_taken.get() { now } else { before };
         let taken = events.into_iter().inspect(|_| has_taken.set(true));
         let after = actors.consensus.turn(clock, taken, &mut outbox);
+        // A node that ends leaves its work unfinished, and no further turn relies on its state.
+        if guard::asserting() && matches!(after, AfterTurn::Another) {
+            actors.consensus.replica().check_invariants();
+        }
         let audited = std::mem::take(&mut outbox.channels.audit);
         let is_collecting = actors.consensus.replica().collects_writes_until().is_some();
         let collects_reads = actors.consensus.replica().collects_reads_until().is_some();

@@ -83,6 +83,7 @@ pub struct AccessControl {
     unverified_peers: Option<UnverifiedPeers>,
     may_have_certificate_logins: bool,
     /// Copies from the applied state, which need no lock.
+    /// All three equal the values in a settled store, unless the node has given up its data for another node's snapshot.
     changes: u64,
     mode: AccessMode,
     redis_prefix: Bytes,
@@ -402,6 +403,21 @@ impl AccessControl {
         if let Ok(proposed) = turn.propose_with_timestamp(CommandKind::Routine(Arc::new(routine)), effects) {
             self.key_proposed = (proposed.term, proposed.index);
         }
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &TurnContext) {
+        if !turn.state.is_settled() || turn.cluster.raft().lacks_state() {
+            return;
+        }
+        let store = turn.state.store();
+        let access = store.view().access();
+        let stored = (access.changes(), access.mode(), &access.redis_prefix()[..]);
+        assert_eq!(
+            (self.changes, self.mode, &self.redis_prefix[..]),
+            stored,
+            "the copied rules differ from the store's"
+        );
     }
 }
 

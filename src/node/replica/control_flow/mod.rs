@@ -15,11 +15,14 @@
 //! | `renewing` | answers the keep-alives that need no write |
 //! | `leader_change` | holds requests while the leader changes, and releases them |
 //! | `stopping` | the clean stop |
+//! | `invariants` | checks the components between two turns; only for tests and the simulator |
 
 mod accepting;
 mod applying;
 mod events;
 mod health;
+#[cfg(any(test, feature = "mutants"))]
+mod invariants;
 mod leader_change;
 mod renewing;
 pub(crate) mod route;
@@ -121,12 +124,14 @@ pub enum RequestLocation {
 }
 
 pub struct Replica {
+    /// Only a leader publishes a leader lease in the shared state.
     turn: TurnContext,
 
     proposer: Proposer,
     pacer: BatchPacer,
     round_pacer: RoundPacer,
     writes: PendingWrites,
+    /// Between turns, reads stay admitted only while `round_pacer` collects them, because they have no deadline yet.
     reads: PendingReads,
     interleaved_reads: InterleavedReads,
     verdicts: PendingVerdicts,

@@ -36,8 +36,10 @@ use crate::tick_plan::TickPlan;
 #[derive(Debug)]
 pub struct Forwarder {
     pending: PendingForwards,
+    /// It holds requests of other nodes only while `served_by` names no leader, because only a change of `served_by` releases them.
     held: LeaderlessQueue,
     /// Requests in `held` may go on at the end of this turn.
+    /// It stays set until a begun pass over `held` is complete.
     release_due: bool,
     /// The leader for which the waiting requests are prepared, and its term.
     served_by: (Term, Option<NodeId>),
@@ -330,6 +332,15 @@ impl Forwarder {
         for recipient in self.held.take_all().map(|held| held.recipient).chain(of_peers) {
             effects.reply(recipient, reply::shutting_down(cluster.id(), cluster.leader()));
         }
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self) {
+        self.pending.check_invariants();
+        self.held.check_invariants();
+        let (count, leader) = (self.held.forward_count(), self.served_by.1);
+        assert!(count == 0 || leader.is_none(), "{count} requests of peers are held, although {leader:?} leads");
+        assert!(self.release_due || !self.held.is_within_pass(), "a pass over the held requests has stopped halfway");
     }
 }
 

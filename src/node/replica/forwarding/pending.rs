@@ -51,6 +51,7 @@ pub struct PendingForwards {
     /// How many of `forwards` are reads that any node may answer.
     follower_reads: usize,
     /// The reads among `forwards`, by their connections.
+    /// It has exactly one element for each read of this node's clients, with the id of that read.
     forwarded_reads: BTreeMap<Origin, u64>,
     forward_id_next: u64,
 }
@@ -147,6 +148,19 @@ impl PendingForwards {
         let taken: Vec<PendingForward> = taken.collect();
         taken.iter().for_each(|forward| self.on_forward_taken(forward));
         taken
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self) {
+        let follower_reads = self.forwards.values().filter(|forward| forward.is_follower_read()).count();
+        assert_eq!(self.follower_reads, follower_reads, "the count of follower reads differs from the forwarded ones");
+        let mut reads = 0;
+        for (id, forward) in self.forwards.iter().filter(|(_, forward)| !forward.is_write) {
+            let Some(origin) = forward.recipient.origin() else { continue };
+            assert_eq!(self.forwarded_reads.get(&origin), Some(id), "the index lacks the forwarded read of {origin:?}");
+            reads += 1;
+        }
+        assert_eq!(self.forwarded_reads.len(), reads, "the index has reads that are no longer forwarded");
     }
 }
 

@@ -56,8 +56,10 @@ pub struct LeaderlessQueue {
     passed: Option<Origin>,
     /// In the order of their arrival.
     forwards: VecDeque<HeldForward>,
+    /// The memory of the requests in `forwards`. It stays within [`UNCOMMITTED_BYTES_MAX`].
     forwards_bytes: usize,
     /// The writes that are with a node that may lead no more, as positions among the requests of their connection.
+    /// No set is empty, because an empty map ends the wait for the old leader.
     at_old_leader: BTreeMap<ReplyAddress, BTreeSet<u64>>,
     old_leader_deadline: Moment,
 }
@@ -161,6 +163,25 @@ impl LeaderlessQueue {
             self.at_old_leader.clear();
         }
         gives_up
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self) {
+        let bytes: usize = self.forwards.iter().map(|held| held.request.describe().memory_bytes()).sum();
+        assert_eq!(self.forwards_bytes, bytes, "the counted bytes differ from the sum of the peers' held requests");
+        assert!(bytes <= UNCOMMITTED_BYTES_MAX, "the peers' held requests take {bytes} bytes, above the limit");
+        let empty = self.at_old_leader.iter().find(|(_, writes)| writes.is_empty());
+        assert_eq!(empty, None, "a connection waits for the old leader, but has no write there");
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn is_within_pass(&self) -> bool {
+        self.passed.is_some()
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn forward_count(&self) -> usize {
+        self.forwards.len()
     }
 }
 

@@ -74,6 +74,7 @@ pub struct MembershipManager {
     /// The cluster's id, and the last entry of the state that names it, until this entry is durable.
     unrecorded: Option<(LogIndex, ClusterId)>,
     /// The members that the net thread knows.
+    /// The peers in [`ClusterState`] are exactly these members, without this node.
     known: KnownMembers,
     changes: Vec<PendingChange>,
     /// `None`: this node has only an id and an address.
@@ -321,6 +322,15 @@ impl MembershipManager {
         cluster.peers_mut().set_members(me, &members);
         self.known = KnownMembers { members, index, committed };
         effects.known_members = Some(self.known.clone());
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, cluster: &ClusterState) {
+        let (members, peers) = (&self.known.members, cluster.peers());
+        let mut others = members.all().map(|member| member.id).filter(|id| *id != cluster.id());
+        assert_eq!(others.find(|id| peers.get(id).is_none()), None, "a known member is no peer");
+        let stranger = peers.iter().map(|(id, _)| *id).find(|id| *id == cluster.id() || members.get(*id).is_none());
+        assert_eq!(stranger, None, "a peer is this node itself, or no known member");
     }
 }
 

@@ -81,8 +81,11 @@ struct Round {
 #[derive(Debug, Default)]
 pub struct InterleavedReads {
     /// Both queues have the order of arrival, which is also the order of terms, places and deadlines.
+    /// Between turns, each unplaced read is from the current term.
     unplaced: VecDeque<InterleavedRead>,
+    /// These reads have arrived before all unplaced ones.
     placed: VecDeque<PlacedRead>,
+    /// Each round covers more reads than the previous one, and only reads that have arrived.
     rounds: VecDeque<Round>,
     arrivals: u64,
 }
@@ -215,6 +218,22 @@ impl InterleavedReads {
         for read in self.placed.iter_mut().map(|placed| &mut placed.read).chain(&mut self.unplaced) {
             read.deadline = read.deadline + time;
         }
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, term: Term) {
+        let reads = self.placed.iter().map(|placed| &placed.read).chain(&self.unplaced);
+        for (read, next) in reads.clone().zip(reads.skip(1)) {
+            assert!(read.number < next.number, "interleaved read {} waits before read {}", read.number, next.number);
+            assert!(read.deadline <= next.deadline, "the deadlines of interleaved reads descend: {read:?}, {next:?}");
+        }
+        let places = self.placed.iter().map(|placed| (placed.read.term, placed.index, placed.position));
+        assert!(places.is_sorted(), "the places of interleaved reads descend: {:?}", self.placed);
+        let stale = self.unplaced.iter().map(|read| read.term).find(|accepted_in| *accepted_in != term);
+        assert_eq!(stale, None, "an interleaved read of another term is still unplaced in term {term}");
+        let ends = self.rounds.iter().map(|round| round.end).chain([self.arrivals + 1]);
+        let ascend = ends.is_sorted_by(|end, next| end < next);
+        assert!(ascend, "the rounds do not ascend within the {} arrivals: {:?}", self.arrivals, self.rounds);
     }
 }
 

@@ -241,4 +241,9 @@ impl PendingReads {
             effects.reply(recipient, reply::read_expired(why.as_deref(), turn.cluster.leader()));
         }
     }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &TurnContext) {
+        self.queue.check_invariants(turn);
+    }
 }

@@ -34,6 +34,8 @@ pub struct Batch<T> {
 pub struct ConfirmationQueue<T> {
     unconfirmed: BTreeMap<ReadId, Batch<T>>,
     /// By the index that must be applied first.
+    /// No list is empty, and no index is below the `index_min` of its batches. Between turns, each index is unapplied, unless the
+    /// state is unsettled.
     confirmed: BTreeMap<LogIndex, Vec<Batch<T>>>,
     request_timeout: Duration,
 }
@@ -130,6 +132,19 @@ impl<T> ConfirmationQueue<T> {
     /// Moves all deadlines.
     pub fn postpone(&mut self, time: Duration) {
         self.batches().for_each(|batch| batch.deadline = batch.deadline + time);
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &TurnContext) {
+        for (index, batches) in &self.confirmed {
+            let index_min = batches.iter().map(|batch| batch.index_min).max();
+            let Some(index_min) = index_min else { panic!("the list of the batches for entry {index} is empty") };
+            assert!(index_min <= *index, "a batch must see entry {index_min}, but waits only for entry {index}");
+        }
+        if let Some(index) = self.confirmed.keys().next().filter(|_| turn.state.is_settled()) {
+            let applied = turn.state.applied();
+            assert!(*index > applied, "a confirmed batch waits for entry {index}, but entry {applied} is applied");
+        }
     }
 }
 

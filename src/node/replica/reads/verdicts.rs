@@ -19,6 +19,7 @@ use crate::reply;
 #[derive(Debug)]
 pub struct PendingVerdicts {
     /// The verdicts that this node has reached in this turn as the leader.
+    /// It is empty between turns, because these verdicts have no deadline yet.
     admitted: Vec<(Recipient, ReplyResult)>,
     queue: ConfirmationQueue<ReplyResult>,
 }
@@ -84,5 +85,11 @@ impl PendingVerdicts {
         for recipient in self.queue.take_expired(cutoff) {
             effects.reply(recipient, reply::write_replaced(cluster.id(), cluster.leader()));
         }
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &TurnContext) {
+        assert!(self.admitted.is_empty(), "verdicts have not asked for their confirmation: {:?}", self.admitted);
+        self.queue.check_invariants(turn);
     }
 }

@@ -84,12 +84,16 @@ pub struct Scripts {
     queue: ScriptQueue,
     arrivals: u64,
     /// The job of the worker. Each run of a script has a new number.
+    /// The numbers ascend from those of `proposed` up to `last_number` at most.
     running: Vec<(u64, OpenScript)>,
+    /// The effects of each script are a queued or pending write, whose reply ends the wait.
     proposed: BTreeMap<u64, ProposedScript>,
+    /// The sum of the `effects_bytes` in `proposed`.
     proposed_bytes: usize,
     last_number: u64,
     /// The worker may know effects that will never be applied.
     has_void_effects: bool,
+    /// It exists only while `is_busy` is set, because writes must not wait without a script.
     write_pause: Option<WritePause>,
 }
 
@@ -317,6 +321,24 @@ impl Scripts {
         for ProposedScript { script, .. } in proposed.into_values() {
             effects.reply(script.recipient, reply::write_expired(cluster.leader()));
         }
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, cluster: &ClusterState) {
+        self.queue.check_invariants(cluster);
+        let has_scripts = !self.queue.is_empty() || !self.running.is_empty() || !self.proposed.is_empty();
+        assert_eq!(self.is_busy, has_scripts, "`is_busy` does not show whether a script is open");
+        assert!(self.is_busy || self.write_pause.is_none(), "{:?} has outlasted all scripts", self.write_pause);
+        let bytes: usize = self.proposed.values().map(|proposed| proposed.effects_bytes).sum();
+        assert_eq!(self.proposed_bytes, bytes, "the counted bytes differ from the sum of the proposed effects");
+        let numbers = self.proposed.keys().chain(self.running.iter().map(|(number, _)| number)).copied();
+        let ascend = numbers.clone().chain([self.last_number + 1]).is_sorted_by(|number, next| number < next);
+        assert!(ascend, "the runs {:?} do not ascend up to {}", Vec::from_iter(numbers), self.last_number);
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn proposed_count(&self) -> usize {
+        self.proposed.len()
     }
 }
 

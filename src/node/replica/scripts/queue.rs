@@ -69,8 +69,10 @@ pub struct ScriptQueue {
     retries: VecDeque<OpenScript>,
     /// By arrival. The state is new enough for each of them.
     backlog: BTreeMap<u64, (Box<OpenScript>, QueuePosition)>,
+    /// It has one position for each script of `backlog`.
     turns: FairQueue<u64>,
     /// They have arrived after the whole backlog.
+    /// Between turns, this node leads the term of each script here and in `backlog`.
     arrivals: VecDeque<OpenScript>,
     /// About as many as the worker runs in [`JOB_TIME`]. So the result of a quick script seldom waits for a slow one.
     job_scripts_max: usize,
@@ -189,6 +191,19 @@ impl ScriptQueue {
         let fitting = (JOB_TIME.as_nanos() as u64 * results.len() as u64).checked_div(time_ns).unwrap_or(u64::MAX);
         let largest = lowered!(JOB_SCRIPTS_MAX).min(JOB_GROWTH_MAX * self.job_scripts_max);
         self.job_scripts_max = fitting.clamp(1, largest as u64) as usize;
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, cluster: &crate::cluster::ClusterState) {
+        assert_eq!(self.turns.len(), self.backlog.len(), "the fair queue and the backlog differ in length");
+        let scripts = self.backlog.values().map(|(script, _)| &**script).chain(&self.arrivals);
+        for (script, next) in scripts.clone().zip(scripts.clone().skip(1)) {
+            let ascends =
+                script.arrival < next.arrival && script.commit <= next.commit && script.deadline <= next.deadline;
+            assert!(ascends, "the queued scripts are out of order: {script:?}, {next:?}");
+        }
+        let stale = scripts.map(|script| script.term).find(|term| !cluster.leads_in(*term));
+        assert_eq!(stale, None, "a script is queued for a term that this node does not lead");
     }
 }
 

@@ -41,6 +41,7 @@ pub struct SnapshotScheduler {
     staggering: Staggering,
     reclaimer: SpaceReclaimer,
     /// The state must be frozen for a snapshot as soon as it is settled.
+    /// Between turns, it is set only while the state is unsettled.
     owes_snapshot: bool,
     /// The last node that has sent its data, and how much of that is installed, in percent.
     state_from: Option<(NodeId, u64)>,
@@ -166,5 +167,12 @@ impl SnapshotScheduler {
         } else {
             (cluster.raft().needs_snapshot() && cluster.raft().diverged().is_none()).then_some(DataSource::LogTruncated)
         }
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &TurnContext) {
+        let applied = turn.state.applied();
+        assert!(!self.owes_snapshot || !turn.state.is_settled(), "a snapshot is owed for the settled entry {applied}");
+        self.requests.check_invariants(turn);
     }
 }

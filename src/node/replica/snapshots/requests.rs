@@ -31,6 +31,7 @@ struct PendingSnapshot {
     at_least: LogIndex,
     deadline: Moment,
     /// The background thread knows about the request.
+    /// Between turns, it is set if `at_least` is applied and the feature level allows snapshots.
     is_dispatched: bool,
 }
 
@@ -89,6 +90,15 @@ impl SnapshotRequests {
         for request in expired {
             let (code, why) = why_late(turn, &request);
             effects.reply(request.recipient, Reply::refused(code, why, turn.cluster.leader()));
+        }
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &TurnContext) {
+        let applied = turn.state.applied();
+        if turn.cluster.level() >= SNAPSHOTS_LEVEL {
+            let ready = self.0.iter().find(|request| !request.is_dispatched && request.at_least <= applied);
+            assert!(ready.is_none(), "{ready:?} is not dispatched, although entry {applied} is applied");
         }
     }
 }

@@ -54,10 +54,13 @@ impl StateSummary {
 /// The replicated state machine: it applies the committed entries in the order of the log.
 pub struct StateMachine {
     shared: Arc<SharedState>,
+    /// The last wholly applied entry. Neither this entry nor a partly applied one is after Raft's commit index.
     applied: LogIndex,
     /// The latest timestamp in the applied entries.
     applied_time_ms: u64,
+    /// The partly applied entry, which directly follows `applied`. It exists exactly while the store is unsettled.
     unsettled: Option<Box<UnsettledEntry>>,
+    /// A settled store has this revision, unless `applied` is zero, as during the load of another node's snapshot.
     settled: StateSummary,
     read_gaps: ReadGaps,
     /// `None`: the node has caught up once since its start.
@@ -279,5 +282,20 @@ impl StateMachine {
             UsersState::Unconfirmable
         };
         self.shared.status.users_state.set(state);
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, cluster: &ClusterState) {
+        let (applied, begun, commit) = (self.applied, self.last_begun(), cluster.raft().commit_index());
+        assert!(begun <= commit, "entry {begun} is applied, but the commit index is {commit}");
+        assert!(
+            self.is_settled() || begun == applied.next(),
+            "the partly applied entry {begun} does not follow entry {applied}"
+        );
+        let store = self.store();
+        assert_eq!(store.is_settled(), self.is_settled(), "only the store or only the state machine is settled");
+        if self.is_settled() && applied > LogIndex::ZERO {
+            assert_eq!(self.revision(), store.view().revision(), "the noted revision differs from the store's");
+        }
     }
 }

@@ -43,6 +43,7 @@ use crate::time::outage::Outage;
 /// Timestamps the entries of a leader, and follows the timestamps on other nodes.
 #[derive(Debug)]
 pub struct ClusterTime {
+    /// The clock is never behind an applied timestamp, or this node's next timestamp would go back.
     clock: ClusterClock,
     calendar: Calendar,
     outage: Outage,
@@ -79,6 +80,16 @@ impl ClusterTime {
     /// Continues from the timestamp of a snapshot.
     pub fn restore(&mut self, now: Moment, timestamp_ms: u64) {
         self.clock.learn(timestamp_ms, now);
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, applied_time_ms: u64) {
+        // A timestamp is at least 1, because 0 stands for none.
+        let now_ms = self.now_ms().max(1);
+        assert!(
+            now_ms >= applied_time_ms,
+            "the cluster time {now_ms} is behind the applied timestamp {applied_time_ms}"
+        );
     }
 }
 

@@ -16,6 +16,7 @@ pub struct UnappliedCopies {
     /// The term of the reserved entries. A new term drops the reservations, because another leader may have replaced
     /// these entries, and then nothing would release them.
     term: Term,
+    /// The total stays within [`UNAPPLIED_COPIES_BYTES_MAX`].
     reserved: Reserved,
 }
 
@@ -46,5 +47,12 @@ impl UnappliedCopies {
     /// Whether [`UnappliedCopies::release`] would free space.
     pub fn has_applied(&self, applied: LogIndex) -> bool {
         self.reserved.has_applied(applied)
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self) {
+        self.reserved.check_invariants("copied values");
+        let bytes = self.reserved.bytes;
+        assert!(bytes <= UNAPPLIED_COPIES_BYTES_MAX, "the unapplied entries may copy {bytes} bytes, above the limit");
     }
 }

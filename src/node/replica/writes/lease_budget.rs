@@ -27,6 +27,7 @@ const LEASE_BYTES: u64 = EXPIRY_OVERHEAD_BYTES as u64;
 #[derive(Debug, Default)]
 pub struct LeaseBudget {
     /// The memory of the grants in the log that are not applied yet.
+    /// The total is a multiple of [`LEASE_BYTES`], because a division yields the number of these grants.
     unapplied: Reserved,
 }
 
@@ -73,6 +74,13 @@ impl LeaseBudget {
     /// The entries up to `last` may grant leases of this size.
     pub fn reserve(&mut self, last: LogIndex, bytes: u64) {
         self.unapplied.add(last, bytes);
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self) {
+        self.unapplied.check_invariants("leases");
+        let bytes = self.unapplied.bytes;
+        assert!(bytes.is_multiple_of(LEASE_BYTES), "the {bytes} reserved bytes are no whole number of leases");
     }
 }
 

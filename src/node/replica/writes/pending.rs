@@ -78,9 +78,11 @@ impl PendingWrite {
 #[derive(Debug, Default)]
 pub struct PendingWrites {
     /// Ascending by index and position. Truncation removes the last writes before new ones are added.
+    /// No two writes share a command. Each entry is unapplied, and is in this node's log unless a snapshot covers its index.
     writes: VecDeque<PendingWrite>,
     /// Writes whose entries were replaced in this node's log. Another node's log may still have them, so they can still
     /// take effect.
+    /// Their indexes are after the applied one.
     replaced: BTreeMap<(LogIndex, Term, usize), PendingWrite>,
     revocations: PendingRevocations,
     request_timeout: Duration,
@@ -253,6 +255,31 @@ impl PendingWrites {
         expired.extend(replaced.filter_map(|(_, write)| write.recipient));
         expired.extend(self.revocations.take_expired(now));
         expired
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, cluster: &ClusterState, applied: LogIndex) {
+        for (write, next) in self.writes.iter().zip(self.writes.iter().skip(1)) {
+            let (end, start) = ((write.index, write.position + write.length), (next.index, next.position));
+            assert!(end <= start, "a write ends at {end:?}, but the next one starts at {start:?}");
+            assert!(write.deadline <= next.deadline, "the deadlines of the writes descend: {write:?}, {next:?}");
+        }
+        if let Some(PendingWrite { index, .. }) = self.writes.front() {
+            assert!(*index > applied, "a write waits for entry {index}, but entry {applied} is applied");
+        }
+        // A truncation removes the end of the log, so it always affects the last write.
+        if let Some(&PendingWrite { index, term, .. }) = self.writes.back()
+            && index > cluster.raft().log_start().index
+        {
+            assert_eq!(
+                cluster.raft().term_at(index),
+                Some(term),
+                "a write waits for entry {index}, which was replaced"
+            );
+        }
+        if let Some((index, ..)) = self.replaced.keys().next() {
+            assert!(*index > applied, "a replaced write waits for entry {index}, but entry {applied} is applied");
+        }
     }
 }
 

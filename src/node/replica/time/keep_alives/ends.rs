@@ -83,6 +83,14 @@ impl EndTable {
     pub fn len(&self) -> usize {
         self.by_end.len()
     }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self) {
+        let rowless = self.by_end.iter().find(|(_, id)| !self.rows.contains(*id));
+        assert_eq!(rowless, None, "the end of a lease has no row");
+        let rows = std::iter::successors(self.rows.id_after(None), |id| self.rows.id_after(Some(*id))).count();
+        assert_eq!(self.by_end.len(), rows, "the numbers of the ends and of the rows differ");
+    }
 }
 
 pub fn is_marked(view: View<'_>, id: LeaseId) -> bool {

@@ -74,12 +74,15 @@ pub enum KeepAliveVerdict {
 pub struct KeepAlives {
     /// The term that this node leads.
     term: Option<Term>,
+    /// It is `Following` exactly while `term` is `None`.
     phase: RenewalPhase,
+    /// Only a leader in the phase `Renewing` has rows.
     ends: EndTable,
     /// `ends` has the marks up to this entry, whose cluster time is `noted_ms`.
     noted: LogIndex,
     noted_ms: u64,
     /// A removal of marks could not be proposed yet. The leader tries again in each turn, before the clients' writes.
+    /// It is always set in the phase `Inheriting`, and never in the phase `Following`.
     owes_removal: bool,
     delayed: DelayedKeepAlives,
 }
@@ -268,6 +271,21 @@ impl KeepAlives {
     #[cfg(test)]
     pub fn row_count(&self) -> usize {
         self.ends.len()
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self) {
+        let KeepAlives { term, phase, owes_removal, .. } = *self;
+        assert_eq!(phase == RenewalPhase::Following, term.is_none(), "{phase:?} does not fit the led term {term:?}");
+        if !matches!(phase, RenewalPhase::Renewing { .. }) {
+            assert_eq!(self.ends.len(), 0, "the node knows ends of leases in the phase {phase:?}");
+            assert_eq!(
+                owes_removal,
+                phase == RenewalPhase::Inheriting,
+                "`owes_removal` does not fit the phase {phase:?}"
+            );
+        }
+        self.ends.check_invariants();
     }
 }
 

@@ -17,6 +17,7 @@ const VERSION_OVERHEAD_BYTES: u64 = 128;
 pub struct Reserved {
     /// Each amount, with the last entry that it belongs to.
     amounts: VecDeque<(LogIndex, u64)>,
+    /// The sum of `amounts`.
     pub bytes: u64,
 }
 
@@ -37,6 +38,12 @@ impl Reserved {
             self.bytes -= bytes;
             self.amounts.pop_front();
         }
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, purpose: &str) {
+        let sum: u64 = self.amounts.iter().map(|(_, bytes)| bytes).sum();
+        assert_eq!(self.bytes, sum, "the bytes reserved for {purpose} differ from the sum of the reservations");
     }
 }
 

@@ -17,6 +17,7 @@ use crate::writes::budget::growth::version_bytes;
 /// The keys that this node has admitted beyond the reserve.
 #[derive(Debug, Default)]
 pub struct AssuredLockKeys {
+    /// At most [`LOCK_KEYS_ASSURED`] keys, because each of them exceeds the limit on the data.
     keys: Vec<AssuredKey>,
 }
 
@@ -50,6 +51,12 @@ impl AssuredLockKeys {
         for assured in &mut self.keys {
             assured.entry.get_or_insert(last);
         }
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self) {
+        let count = self.keys.len();
+        assert!(count <= LOCK_KEYS_ASSURED, "{count} keys of locks are admitted beyond the reserve, above the limit");
     }
 }
 

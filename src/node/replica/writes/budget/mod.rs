@@ -97,6 +97,7 @@ pub struct DataBudget {
     memory: Option<MemoryUse>,
     /// `None`: no member is short of memory.
     shortage: Option<MemoryShortage>,
+    /// It is `Quota` only with a quota, and `DataLimit` only without one.
     check: GrowthCheck,
     /// The data have nearly reached the smallest limit of all members.
     is_nearly_full: bool,
@@ -421,6 +422,18 @@ impl DataBudget {
 
     fn refuses_all_puts(&self) -> bool {
         self.shortage.is_some_and(|shortage| shortage.refuses_all_puts)
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self) {
+        let fits_quota = match self.check {
+            GrowthCheck::Off => true,
+            GrowthCheck::DataLimit(_) => !self.has_quota(),
+            GrowthCheck::Quota => self.has_quota(),
+        };
+        assert!(fits_quota, "the check {:?} does not fit the quota {:?}", self.check, self.quota_bytes);
+        self.reserved.check_invariants("data");
+        self.lock_keys.check_invariants();
     }
 }
 

@@ -21,8 +21,10 @@ use crate::writes::proposer::batch::WriteBatch;
 
 #[derive(Debug, Default)]
 pub struct Proposer {
+    /// The effects of scripts come before all other writes. Between turns, each write is from the current term.
     queue: Vec<Proposal>,
     /// Since when [`Proposer::prepare`] makes the queue wait.
+    /// It is `None` while the queue is empty, so that a later write gets its whole waiting time.
     waiting_since: Option<Moment>,
     /// The bytes of values that the unapplied entries may copy, as Redis's `APPEND` does. Writes wait at a limit on these bytes.
     copies: UnappliedCopies,
@@ -90,6 +92,17 @@ impl Proposer {
         let has_more =
             !self.queue.is_empty() && self.waiting_since.is_none() && self.copies.has_applied(turn.state.applied());
         plan.tick_at(has_more.then_some(turn.now));
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, term: Term) {
+        let stale = self.queue.iter().map(Proposal::term).find(|accepted_in| *accepted_in != term);
+        assert_eq!(stale, None, "a write of another term is still queued in term {term}");
+        let is_of_script = |proposal: &&Proposal| matches!(proposal.recipient(), Recipient::Script { .. });
+        let late = self.queue.iter().skip_while(is_of_script).find(is_of_script).map(Proposal::recipient);
+        assert_eq!(late, None, "the effects of a script are queued behind a plain write");
+        assert!(self.waiting_since.is_none() || !self.is_idle(), "an empty queue waits since {:?}", self.waiting_since);
+        self.copies.check_invariants();
     }
 }
 
