@@ -173,6 +173,8 @@ impl Replica {
         // election. Its new writes would get the indexes of the replaced writes. So those are set aside first.
         if let Some(from) = effects.raft.truncated_from.take() {
             self.writes.on_truncated(from);
+            self.budget.on_truncated(from);
+            self.lease_budget.on_truncated(from);
             #[cfg(feature = "mutants")]
             crate::mutants::refuse_truncated_writes(&self.turn.cluster, &mut self.writes, effects);
         }

@@ -7,6 +7,7 @@ use raftkv_base::limits::{EXPIRED_KEYS_MAX, EXPIRY_OVERHEAD_BYTES, LEASES_MAX, M
 
 use super::*;
 use crate::RetentionPolicy;
+use crate::writes::budget::tests::lose_uncommitted_and_lead_again;
 
 const LEASE: LeaseId = LeaseId(7);
 const END: Request = Request::Lease(LeaseCommand::End(LEASE));
@@ -129,6 +130,18 @@ fn a_lease_without_space_is_refused_before_the_log() {
         call(&mut rig, Request::Lease(LeaseCommand::Keep(LEASE))).result.unwrap();
         call(&mut rig, END).result.unwrap();
         assert_eq!([(); 2].map(|()| code(&call(&mut rig, GRANT))), [None, Some(ErrorCode::NoSpace)]);
+    }
+}
+
+#[test]
+fn the_grants_of_replaced_entries_take_no_space_in_a_later_term() {
+    for mut rig in [false, true].map(small_leader) {
+        for first in (1..1000).step_by(100) {
+            assert!(replies(&rig.ask(grants(first..first + 100))).is_empty());
+        }
+        lose_uncommitted_and_lead_again(&mut rig);
+        let effects = rig.ask(grants(1..=900));
+        assert!(replies(&effects).is_empty() && !effects.raft.persists.is_empty(), "{:?}", effects.net);
     }
 }
 

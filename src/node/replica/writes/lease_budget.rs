@@ -76,6 +76,11 @@ impl LeaseBudget {
         self.unapplied.add(last, bytes);
     }
 
+    /// See [`DataBudget::on_truncated`].
+    pub fn on_truncated(&mut self, from: LogIndex) {
+        self.unapplied.on_truncated(from);
+    }
+
     #[cfg(any(test, feature = "mutants"))]
     pub fn check_invariants(&self) {
         self.unapplied.check_invariants("leases");

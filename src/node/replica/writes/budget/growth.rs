@@ -15,7 +15,7 @@ const VERSION_OVERHEAD_BYTES: u64 = 128;
 /// The most by which the entries that are not applied yet may enlarge the data.
 #[derive(Debug, Default)]
 pub struct Reserved {
-    /// Each amount, with the last entry that it belongs to.
+    /// Each amount, with the last entry that it belongs to. These entries ascend.
     amounts: VecDeque<(LogIndex, u64)>,
     /// The sum of `amounts`.
     pub bytes: u64,
@@ -26,6 +26,13 @@ impl Reserved {
         if bytes > 0 {
             self.amounts.push_back((last, bytes));
             self.bytes += bytes;
+        }
+    }
+
+    /// The log has lost its entries from `from` on. An amount may also belong to earlier entries, so it stays until those are applied.
+    pub fn on_truncated(&mut self, from: LogIndex) {
+        for (last, _) in &mut self.amounts {
+            *last = from.prev().min(*last);
         }
     }
 
@@ -44,6 +51,8 @@ impl Reserved {
     pub fn check_invariants(&self, purpose: &str) {
         let sum: u64 = self.amounts.iter().map(|(_, bytes)| bytes).sum();
         assert_eq!(self.bytes, sum, "the bytes reserved for {purpose} differ from the sum of the reservations");
+        let entries = self.amounts.iter().map(|(last, _)| last);
+        assert!(entries.is_sorted(), "the reservations for {purpose} do not ascend: {:?}", self.amounts);
     }
 }
 

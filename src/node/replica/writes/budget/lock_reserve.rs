@@ -53,6 +53,13 @@ impl AssuredLockKeys {
         }
     }
 
+    /// The log has lost its entries from `from` on.
+    pub fn on_truncated(&mut self, from: LogIndex) {
+        for assured in &mut self.keys {
+            assured.entry = assured.entry.min(Some(from.prev()));
+        }
+    }
+
     #[cfg(any(test, feature = "mutants"))]
     pub fn check_invariants(&self) {
         let count = self.keys.len();

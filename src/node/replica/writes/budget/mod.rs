@@ -400,6 +400,13 @@ impl DataBudget {
         self.lock_keys.on_proposed(last);
     }
 
+    /// Another leader has replaced the entries from `from` on. Their space would otherwise stay reserved until the log reaches
+    /// their indexes again, and this node would refuse puts that fit in its next term.
+    pub fn on_truncated(&mut self, from: LogIndex) {
+        self.reserved.on_truncated(from);
+        self.lock_keys.on_truncated(from);
+    }
+
     /// The limit on the data of the cluster, as far as this node knows it. 0: there is none.
     pub fn data_bytes_max(&self) -> u64 {
         self.smallest.map_or(0, |smallest| smallest.bytes)
@@ -438,4 +445,4 @@ impl DataBudget {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

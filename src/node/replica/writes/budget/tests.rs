@@ -6,7 +6,7 @@ use raftkv_interthread::events::{FromNet, ToNet};
 use raftkv_raft::Body;
 
 use super::*;
-use crate::testing::{Rig, link_up_with, node};
+use crate::testing::{Rig, link_up_with, node, noop};
 
 const RECORD: u64 = 214;
 
@@ -47,6 +47,19 @@ pub fn commit(rig: &mut Rig) {
     }
     assert_eq!(rig.replica.applied(), matched);
     rig.tick();
+}
+
+/// Node 2 replaces the leader's uncommitted entries. Then the leader wins the next term, and applies its whole log.
+pub fn lose_uncommitted_and_lead_again(rig: &mut Rig) {
+    let kept = rig.replica.view().commit.0;
+    rig.append(2, 3, (kept, 2), vec![noop(kept + 1, 3)], kept + 1);
+    rig.win_term(4, [(2, false), (3, false)]);
+    let matched = rig.replica.view().last;
+    for voter in [2, 3] {
+        rig.receive(voter, 4, Body::AppendAccepted { matched, round: 0 });
+    }
+    rig.tick();
+    assert_eq!(rig.replica.applied(), matched);
 }
 
 fn announce(rig: &mut Rig, peer: u32, data_bytes_max: u64) {
@@ -239,4 +252,13 @@ fn the_status_warns_from_four_fifths_of_the_budget_on_also_on_a_follower() {
     let said = problem(&rig);
     assert!(said.contains("for which node 3 has memory: writes that add data get no_space"), "{said}");
     assert!(said.ends_with("or give node 3 more memory and a larger --data-mib"), "{said}");
+}
+
+#[test]
+fn the_puts_of_replaced_entries_take_no_space_in_a_later_term() {
+    let mut rig = leader(10);
+    assert!((0..10).all(|key| is_taken(&mut rig, put(&key.to_string(), 128))));
+    assert!(!is_taken(&mut rig, put("a", 1000)));
+    lose_uncommitted_and_lead_again(&mut rig);
+    assert_eq!(refusal(&mut rig, Request::Write(put("a", 1000))), None);
 }
