@@ -101,7 +101,7 @@ transcripts! {
     doubtful_input
     doubtful_options
     doubtful_rights
-    habits
+    foreign_commands
     inspect_paths
     invisible_characters
     lease_ids

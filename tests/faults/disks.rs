@@ -31,10 +31,10 @@ const SMALL: usize = 1;
 /// Waits until the node reports that its small disk is full. This must not end the node.
 fn await_full(cluster: &mut Processes, progress: &Progress) {
     let client = cluster.client_of(&[SMALL], WAIT_MAX);
-    let complains =
+    let reports_full_disk =
         |cluster: &Processes| client.status(&cluster.address(SMALL)).is_ok_and(|status| !status.problems.is_empty());
     repeat_until(&format!("the disk of node {SMALL} fills"), WAIT_MAX, || {
-        let is_full = complains(cluster);
+        let is_full = reports_full_disk(cluster);
         if !is_full {
             assert!(cluster.is_running(SMALL), "a full disk has ended the node");
             progress.await_acknowledged(10);

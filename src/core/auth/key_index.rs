@@ -1,7 +1,7 @@
 //! Finds in a few steps that a key lies within one of many ranges. It can't tell that for a key that is too like a bound, so
 //! `key_set` has the last word.
 //!
-//! Each key and each bound counts as its *mark*: 64 bits of its head, after the bits that all bounds share. A lesser mark means a
+//! Each key and each bound counts as its *search key*: 64 bits of its head, after the bits that all bounds share. A lesser search key means a
 //! lesser key.
 
 use raftkv_api::KeyRange;
@@ -34,7 +34,7 @@ impl KeyHead {
     }
 
     #[inline(always)]
-    fn mark(self, shared_bits: u32) -> u64 {
+    fn search_key(self, shared_bits: u32) -> u64 {
         KeyHead(self.0 << (shared_bits % 64)).high()
     }
 }
@@ -46,9 +46,9 @@ pub struct KeyIndex {
     /// The high half of a head with these bits is `shared` after `& shared_mask`.
     shared_mask: u64,
     shared: u64,
-    /// The marks of the starts, as a search tree: the children of slot `n` are at `2n` and `2n + 1`. Slot 0 is no range.
+    /// The search keys of the starts, as a search tree: the children of slot `n` are at `2n` and `2n + 1`. Slot 0 is no range.
     starts: Vec<u64>,
-    /// The marks of the ends, in the same slots.
+    /// The search keys of the ends, in the same slots.
     ends: Vec<u64>,
 }
 
@@ -72,20 +72,21 @@ impl KeyIndex {
         }
         self.fill(2 * slot, ranges);
         let range = ranges.next().expect("each slot has a range");
-        self.starts[slot] = KeyHead::from_key(&range.start).mark(self.shared_bits);
-        self.ends[slot] = range.end.as_deref().map_or(u64::MAX, |end| KeyHead::from_key(end).mark(self.shared_bits));
+        self.starts[slot] = KeyHead::from_key(&range.start).search_key(self.shared_bits);
+        self.ends[slot] =
+            range.end.as_deref().map_or(u64::MAX, |end| KeyHead::from_key(end).search_key(self.shared_bits));
         self.fill(2 * slot + 1, ranges);
     }
 
     #[inline(always)]
     pub fn surely_contains(&self, head: KeyHead) -> bool {
-        let (mark, mut slot) = (head.mark(self.shared_bits), 1);
+        let (search_key, mut slot) = (head.search_key(self.shared_bits), 1);
         while let Some(start) = self.starts.get(slot) {
-            slot = 2 * slot + usize::from(*start < mark);
+            slot = 2 * slot + usize::from(*start < search_key);
         }
-        // The last turn to the right was at the greatest start below the mark.
+        // The last turn to the right was at the greatest start below the search key.
         let slot = slot >> slot.trailing_zeros() >> 1;
-        self.ends.get(slot).is_some_and(|end| mark < *end) && head.high() & self.shared_mask == self.shared
+        self.ends.get(slot).is_some_and(|end| search_key < *end) && head.high() & self.shared_mask == self.shared
     }
 }
 

@@ -264,7 +264,7 @@ guards! {
     RecoveryRewrites,
     /// The rest of a batch that was cut is removed from the disk.
     CutZeroed,
-    /// Each use of a reused segment ends its sectors with another mark than the previous use.
+    /// Each use of a reused segment ends its sectors with another phase than the previous use.
     SectorPhaseAlternates,
     /// A sector of a reused segment counts as unwritten only if it is valid for the recorded previous use.
     PreviousUseChecked,
@@ -274,7 +274,7 @@ guards! {
     SpareUnshared,
     /// A damaged segment counts as unused only if an unwritten block excludes a batch at its beginning.
     UnusedSegmentProven,
-    /// The possible damage is marked before a repair begins.
+    /// The possible damage is recorded in the suspect file before a repair begins.
     SuspectFileFirst,
     /// A node with another data directory does not count in quorums under its old id.
     OtherInstanceUncounted,

@@ -21,7 +21,7 @@ pub enum Problem {
     AllLogsIncomplete,
     TwoHistories {
         id: NodeId,
-        /// The first and the last committed entry that the other history is known to lack. `None`: the mark has lost them.
+        /// The first and the last committed entry that the other history is known to lack. `None`: the conflict file has lost them.
         own_entries: Option<(LogIndex, LogIndex)>,
     },
     LogBeyondRepair(String),

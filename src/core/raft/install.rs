@@ -51,7 +51,7 @@ const HELD_BACK_MAX: u32 = 3;
 /// A node without an intact state leads no longer than this.
 const LEAD_WITHOUT_STATE_MAX: Duration = Duration::from_secs(10);
 /// The pause between two times grows up to 2 to this power times the first one, which is about 10 minutes.
-const LENT_MAX: u32 = 6;
+const PAUSE_DOUBLINGS_MAX: u32 = 6;
 
 /// The snapshot that this node needs from a peer, and how often the node has withheld its own snapshot.
 #[derive(Default)]
@@ -64,8 +64,8 @@ pub(super) struct StateNeed {
     held_back: u32,
     /// The number of the latest transfer. Reports of the background thread about earlier ones don't count.
     transfer: u64,
-    /// How often this node has lent its log since it had a state.
-    lent: u32,
+    /// How often this node has led without state since it last had one.
+    terms_without_state: u32,
     /// An adopted snapshot replaces lost entries, or a lost state. Until its persist is durable, this node acknowledges nothing
     /// after the entry before the loss.
     replaces_loss: Option<(PersistSeq, LogIndex)>,
@@ -138,7 +138,7 @@ impl Raft {
 
     /// Whether this node may lead now, only to replicate its log. If no node has an intact state, that does not help, so the pause doubles each time.
     pub(super) fn may_lead_without_state(&self) -> bool {
-        let least = UNANSWERED_MAX << self.install.lent.min(LENT_MAX);
+        let least = UNANSWERED_MAX << self.install.terms_without_state.min(PAUSE_DOUBLINGS_MAX);
         self.is_snapshot_overdue() && self.install.needed.as_ref().is_some_and(|needed| needed.unanswered >= least)
     }
 
@@ -154,7 +154,7 @@ impl Raft {
 
     /// The others have the log of this leader, or don't take it. It waits for the right state again.
     pub(super) fn let_others_lead(&mut self, now: Moment, out: &mut Outputs) {
-        self.install.lent += 1;
+        self.install.terms_without_state += 1;
         let why = "it has no sound state, and the others had time to get its log".to_string();
         self.become_follower(now, self.hard_state.term, None, why, out);
     }
@@ -432,7 +432,7 @@ impl Raft {
 
     /// The state machine has the state of an adopted snapshot.
     pub(super) fn on_state_loaded(&mut self, last: LogIndex) {
-        (self.install.lacks_state, self.install.lent) = (false, 0);
+        (self.install.lacks_state, self.install.terms_without_state) = (false, 0);
         self.delivery.delivered = last;
         self.agreement.on_state_replaced();
     }

@@ -182,7 +182,7 @@ impl WatchEngine {
             self.set_changes.await_confirmation(&origin, call.clone());
         }
         let if_not_leading = IfNotLeading::Read;
-        consensus.deliver(FromNet::Request { origin, request, if_not_leading, handed_on: Moment::ZERO });
+        consensus.deliver(FromNet::Request { origin, request, if_not_leading, delivered_at: Moment::ZERO });
     }
 
     /// Returns true if the reply of consensus confirms a call for a watch set. The engine then continues that call, and

@@ -43,7 +43,7 @@ fn route(client: u32, request: Request) -> WatchRoute {
         origin: origin(client),
         request,
         if_not_leading,
-        handed_on: Moment::ZERO,
+        delivered_at: Moment::ZERO,
     })
 }
 

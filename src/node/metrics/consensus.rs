@@ -28,12 +28,12 @@ impl ConsensusMeter {
         ConsensusMeter { stages: Some(stages), ..ConsensusMeter::default() }
     }
 
-    /// Consensus takes a request that the net thread delivered at `handed_on`.
-    pub fn on_request(&self, now: Moment, handed_on: Moment, requests: u32) {
+    /// Consensus takes a request that the net thread delivered at `delivered_at`.
+    pub fn on_request(&self, now: Moment, delivered_at: Moment, requests: u32) {
         if let Some(stages) = &self.stages
-            && handed_on > Moment::ZERO
+            && delivered_at > Moment::ZERO
         {
-            stages.record(Stage::InboxWait, now, now.since(handed_on), requests.into());
+            stages.record(Stage::InboxWait, now, now.since(delivered_at), requests.into());
         }
     }
 

@@ -68,7 +68,7 @@ impl NetMeter {
 
     /// The connection delivers `requests` to consensus. `turn`: the start of this turn. Returns the time of the
     /// delivery, or zero in a node that does not measure.
-    pub fn hand_on(&mut self, turn: Instant, requests: u32) -> Moment {
+    pub fn on_delivery(&mut self, turn: Instant, requests: u32) -> Moment {
         let Some((stages, [decode, _])) = &self.stages else { return Moment::ZERO };
         if std::mem::take(&mut self.is_new) {
             if self.connections.is_multiple_of(CONNECTIONS_PER_READING) {

@@ -201,7 +201,7 @@ mod tests {
     fn status_code(rig: &mut Rig, caller: Caller) -> Option<ErrorCode> {
         let origin = Origin { requester: Requester::local(caller), ..Origin::single(CLIENT, 1) };
         let (request, if_not_leading) = (Request::Status, IfNotLeading::Forward);
-        let effects = rig.on_net(FromNet::Request { origin, request, if_not_leading, handed_on: Moment::ZERO });
+        let effects = rig.on_net(FromNet::Request { origin, request, if_not_leading, delivered_at: Moment::ZERO });
         let [ToNet::Reply { reply, .. }] = &effects.net[..] else { panic!("{effects:?}") };
         reply.result.as_ref().err().map(|error| error.code)
     }

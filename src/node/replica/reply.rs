@@ -5,7 +5,7 @@
 use raftkv_api::views::WrittenView;
 use raftkv_api::{Error, ErrorCode, Leader, Outcome, Reply};
 use raftkv_base::{NodeId, Revision, SessionId, Space, SpaceShortage};
-use raftkv_interthread::reads::{of_refusal, routine_error};
+use raftkv_interthread::reads::{routine_error, transaction_error};
 use raftkv_kv::{CommandResult, SessionRefusal};
 
 use crate::reads::ConfirmedBy;
@@ -15,7 +15,7 @@ use crate::writes::range_deletes;
 ///
 /// The leader splits a list into several commands only while the cluster has no users and no quotas. But the first user
 /// or quota may be applied just before the list's entry, and may refuse only some of its writes.
-pub fn of_list(results: impl Iterator<Item = CommandResult>) -> Result<Outcome, Error> {
+pub fn for_list(results: impl Iterator<Item = CommandResult>) -> Result<Outcome, Error> {
     let mut revision = Revision::ZERO;
     let mut written = Vec::with_capacity(results.size_hint().0);
     let mut refusal = None;
@@ -24,7 +24,7 @@ pub fn of_list(results: impl Iterator<Item = CommandResult>) -> Result<Outcome, 
             revision = last;
             written.extend(one);
         } else {
-            refusal = of_command(result).err();
+            refusal = for_command(result).err();
         }
     }
     match refusal {
@@ -37,7 +37,7 @@ pub fn of_list(results: impl Iterator<Item = CommandResult>) -> Result<Outcome, 
 }
 
 #[inline]
-pub fn of_command(result: CommandResult) -> Result<Outcome, Error> {
+pub fn for_command(result: CommandResult) -> Result<Outcome, Error> {
     match result {
         CommandResult::Written { revision, written } => Ok(match written.first().map(|written| written.view()) {
             Some(WrittenView::Deleted { existed }) => Outcome::Deleted { revision, existed },
@@ -48,13 +48,13 @@ pub fn of_command(result: CommandResult) -> Result<Outcome, Error> {
         CommandResult::Session { revision, id } => Ok(Outcome::Session { revision, id }),
         CommandResult::Lease { revision, result } => Ok(Outcome::Lease { revision, result }),
         CommandResult::Routine(result) => result.map(Outcome::Routine).map_err(|error| routine_error(*error)),
-        CommandResult::Refused(refusal) => Err(range_deletes::with_advice(of_refusal(&refusal))),
+        CommandResult::Refused(refusal) => Err(range_deletes::with_advice(transaction_error(&refusal))),
         CommandResult::Denied(denial) => Err(*denial),
-        CommandResult::SessionRefusal { session, number, why } => Err(of_session_refusal(session, number, why)),
+        CommandResult::SessionRefusal { session, number, why } => Err(for_session_refusal(session, number, why)),
     }
 }
 
-fn of_session_refusal(session: SessionId, number: u64, why: SessionRefusal) -> Error {
+fn for_session_refusal(session: SessionId, number: u64, why: SessionRefusal) -> Error {
     const UNCERTAIN: &str = "nothing was done now, but an earlier copy of the write may have been applied";
     let (code, message) = match why {
         SessionRefusal::UnknownSession => (

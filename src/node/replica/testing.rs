@@ -241,7 +241,7 @@ impl Rig {
     pub fn ask_with(&mut self, request: Request, if_not_leading: IfNotLeading) -> Effects {
         self.sequence += 1;
         let origin = Origin::single(CLIENT, self.sequence);
-        self.on_net(FromNet::Request { origin, request, if_not_leading, handed_on: Moment::ZERO })
+        self.on_net(FromNet::Request { origin, request, if_not_leading, delivered_at: Moment::ZERO })
     }
 
     /// Nodes 2 and 3 elect this node in term 2, and its first entry, entry 2, is committed.

@@ -135,7 +135,7 @@ pub fn assemble(
         .explaining(slow_log)
         .loading_within(memory_watch.load_budget())
         .watching(memory_watch)
-        .replying_node(images, reporter);
+        .with_images_and_reporter(images, reporter);
 
     AssembledCore { consensus, wal: WalWork::new(wal).measured(stages), background, first_event }
 }

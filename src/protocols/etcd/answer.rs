@@ -417,7 +417,7 @@ mod tests {
         let mut read = RangeRead::new(asked, Dialect::Grpc, &Home::default()).unwrap();
         while !read.read_some(store.view(), &mut 0).unwrap() {}
         let gathered_bytes = read.gathered_bytes();
-        let mut message = read.into_answer(ResponseHeader::default());
+        let mut message = read.into_response(ResponseHeader::default());
         let announced_bytes = message.bytes();
         let (mut whole, mut out) = (BytesMut::new(), BytesMut::new());
         while !message.write_some(FULL_STEP, &mut out).unwrap() {

@@ -34,8 +34,8 @@ use crate::{Call, CallProgress, ReturningCalls};
 /// 2. Pass each message of the client to [`Call::on_message`], and the end of its input to [`Call::on_input_end`].
 /// 3. Call [`Call::run`] whenever [`Call::is_ready`] is true, and serve other calls before you call it again. Check
 ///    [`Call::is_ready`] after each of the other steps too, because those steps only record events.
-/// 4. ReplyResult each request from [`ask`](Self::ask) once: in the return value of `ask`, or later through
-///    [`Call::on_reply`] with the same `part`. A withdrawn request needs no answer, and neither does a request of a
+/// 4. Answer each request from [`ask`](Self::ask) once: in the return value of `ask`, or later through
+///    [`Call::on_reply`] with the same `part`. A withdrawn request needs no reply, and neither does a request of a
 ///    call that has ended.
 /// 5. Send the bytes in [`Call::output`], and remove them from there. A call with much unsent output is not ready, so a
 ///    slow client slows down its own call.
@@ -167,9 +167,9 @@ pub trait CallHost {
     fn user_of_token(&mut self, token: &Secret) -> Option<Arc<Identity>>;
     /// The user that the connection's certificate names.
     fn certified_user(&mut self) -> Option<Arc<Identity>>;
-    /// Takes the `answer` to a linearizable read. Succeeds if this node's users and roles are up to date. They must
+    /// Takes the `reply` to a linearizable read. Succeeds if this node's users and roles are up to date. They must
     /// include every change that was acknowledged before that read.
-    fn check_users_confirmed(&self, answer: ReplyResult) -> Result<(), Error>;
+    fn check_users_confirmed(&self, reply: ReplyResult) -> Result<(), Error>;
     /// The connection's certificate may name a new user, and this node may not have applied that user's creation yet.
     /// In that case, this method returns an error that tells the client to try again.
     fn doubt_about_certificate(&self) -> Option<Error>;

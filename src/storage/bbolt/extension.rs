@@ -10,7 +10,7 @@
 //! "version"                  | 1 u32 |
 //! ```
 //!
-//! `disk/image` describes the image, and `kv/auxiliary.rs` describes the items.
+//! `disk/snapshot/image` describes the image, and `kv/auxiliary.rs` describes the items.
 //!
 //! etcd keeps an unknown bucket for ever, and copies it into its own snapshots. The bucket is then *stale*: it could bring back a
 //! removed user or a revoked lease. So a reader ignores the bucket if any of these signs shows that etcd has run:

@@ -75,7 +75,7 @@ fn a_cluster_that_does_not_answer_leaves_the_prompt_usable() {
 }
 
 #[test]
-fn habits_from_other_stores_get_a_hint() {
+fn commands_of_other_stores_get_a_hint() {
     let Some((cluster, _state, mut terminal)) = prompt() else { return };
     for (line, hint) in [
         ("SET a 1", "ERR unknown_command SET is not a command; use PUT key value"),

@@ -1,4 +1,4 @@
-//! etcd's metrics. `foreign/grpc/metrics.rs` tests those that an ordinary node has too.
+//! etcd's metrics. `compatibility/grpc/metrics.rs` tests those that an ordinary node has too.
 
 use std::io::{Write, read_to_string};
 

@@ -285,8 +285,8 @@ impl World {
         let origin =
             Origin::new(ReplyAddress::Multiplexed(LoopId::FIRST, RequestHandle { slot: u32::MAX, generation: 0 }), 0);
         let origin = Origin { requester: Requester::local(caller), ..origin };
-        let (if_not_leading, handed_on) = (IfNotLeading::Refuse, Moment::ZERO);
-        let event = FromNet::Request { origin, request, if_not_leading, handed_on };
+        let (if_not_leading, delivered_at) = (IfNotLeading::Refuse, Moment::ZERO);
+        let event = FromNet::Request { origin, request, if_not_leading, delivered_at };
         self.tell_consensus(at, ConsensusEvent::FromNet(event));
     }
 

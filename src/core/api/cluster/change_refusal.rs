@@ -73,8 +73,8 @@ impl RefusedChange {
         RefusedChange { error, reason }
     }
 
-    /// The answer in the form that `request` asks for.
-    pub fn into_answer(self, request: &Request) -> ReplyResult {
+    /// The result in the form that `request` asks for.
+    pub fn into_result(self, request: &Request) -> ReplyResult {
         if matches!(request, Request::ChangeMembersWithReason { .. }) && ChangeRefusal::refines(self.error.code) {
             Ok(Outcome::ChangeRefused(Box::new(self)))
         } else {
@@ -101,7 +101,7 @@ mod tests {
     }
 
     fn sent(refused: RefusedChange) -> ClientResponse {
-        reply_to_proto(0, &Reply { result: refused.into_answer(&request()), leader: None }).unwrap()
+        reply_to_proto(0, &Reply { result: refused.into_result(&request()), leader: None }).unwrap()
     }
 
     fn received(response: &impl Message) -> RefusedChange {
@@ -171,7 +171,7 @@ mod tests {
     #[test]
     fn errors_that_a_follower_handles_stay_errors() {
         for code in [ErrorCode::NoLeader, ErrorCode::PermissionDenied] {
-            assert!(RefusedChange { error: Error::new(code, ""), reason: None }.into_answer(&request()).is_err());
+            assert!(RefusedChange { error: Error::new(code, ""), reason: None }.into_result(&request()).is_err());
         }
     }
 }

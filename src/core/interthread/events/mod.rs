@@ -128,13 +128,13 @@ pub fn no_link_to_leader(to: NodeId) -> (ErrorCode, String) {
 /// An event from the net thread to consensus.
 #[derive(Debug)]
 pub enum FromNet {
-    /// A client's request. It has passed `Request::check` and fits the limits. `handed_on`: the time at which the net
+    /// A client's request. It has passed `Request::check` and fits the limits. `delivered_at`: the time at which the net
     /// thread delivered it, or zero in a node that does not measure.
     Request {
         origin: Origin,
         request: Request,
         if_not_leading: IfNotLeading,
-        handed_on: Moment,
+        delivered_at: Moment,
     },
     /// A watch engine serves this poll while the access rules are on trial. Consensus sends no reply. It only audits
     /// the poll if the caller lacks a right.

@@ -10,7 +10,7 @@ use raftkv_base::limits::{
 use raftkv_base::mebibytes;
 use raftkv_kv::{RevisionError, RoutineError, TransactionError};
 
-pub fn of_routine(result: Result<RoutineResult, RoutineError>) -> Result<Outcome, Error> {
+pub fn routine_outcome(result: Result<RoutineResult, RoutineError>) -> Result<Outcome, Error> {
     result.map(|result| Outcome::Routine(Box::new(result))).map_err(routine_error)
 }
 
@@ -23,7 +23,7 @@ pub fn routine_error(error: RoutineError) -> Error {
         )
     };
     match error {
-        RoutineError::Transaction(refusal) => of_refusal(&refusal),
+        RoutineError::Transaction(refusal) => transaction_error(&refusal),
         RoutineError::Revision(error) => revision_error(error),
         RoutineError::Refused(sentence) => Error::new(ErrorCode::BadArguments, String::from_utf8_lossy(&sentence)),
         RoutineError::ScriptLimit { counted, limit } => Error::new(
@@ -43,7 +43,7 @@ pub fn routine_error(error: RoutineError) -> Error {
     }
 }
 
-pub fn of_refusal(refusal: &TransactionError) -> Error {
+pub fn transaction_error(refusal: &TransactionError) -> Error {
     let (code, what, way_out) = match refusal {
         TransactionError::NotANumber { key, value_start } => {
             let (key, value) = (key_text(key, Quotes::IfNeeded), key_text(value_start, Quotes::Always));

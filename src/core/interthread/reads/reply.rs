@@ -6,7 +6,7 @@ use raftkv_base::limits::{FRAME_BYTES_MAX, RESULT_KEYS_MAX};
 use raftkv_base::{Revision, lowered};
 
 use super::Permit;
-use super::refusals::{of_routine, revision_error};
+use super::refusals::{revision_error, routine_outcome};
 
 /// The bytes of a frame that are reserved for everything except the keys of a listing.
 const FRAME_SLACK_BYTES: usize = 4 * 1024;
@@ -39,7 +39,7 @@ fn read(permit: &Permit<'_, Request>) -> Result<Outcome, Error> {
         },
         // The time 0 does no harm, because a routine that needs the cluster time does not come here. Consensus answers
         // it.
-        Request::Routine(routine) => of_routine(view.read_routine(routine, 0, permit.listed_owner())),
+        Request::Routine(routine) => routine_outcome(view.read_routine(routine, 0, permit.listed_owner())),
         Request::Changes(poll) => {
             let page = view.changes(poll, &mut 0).map_err(revision_error)?;
             Ok(Outcome::Changes { revision: view.revision(), page: Box::new(page) })

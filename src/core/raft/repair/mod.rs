@@ -3,7 +3,7 @@
 //! Recovery at a start, or the scrub of a running node, finds damaged batches on the disk. It usually still knows the
 //! index and term of each lost entry. Then the log's terms stay complete, and only the content of these entries is
 //! *missing*. If the last batch has more damage than that, the *end is uncertain*: the log may have had more entries.
-//! In both cases the node is *suspect*. A mark on the disk records this until the repair is complete.
+//! In both cases the node is *suspect*. The suspect file records this until the repair is complete.
 //!
 //! | node | acknowledges | votes and campaigns |
 //! |---|---|---|

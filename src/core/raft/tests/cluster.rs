@@ -12,7 +12,7 @@
 //! The cluster takes no snapshots. `node::replica::tests` and the simulator test how a log is dropped, and how a node
 //! gets a snapshot.
 //!
-//! A disk may also lose durable entries, or the end of its log. It then has the mark, and reports the lost entries.
+//! A disk may also lose durable entries, or the end of its log. It then has the suspect file, and reports the lost entries.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Write as _;

@@ -160,7 +160,7 @@ impl<'a> Analysis<'a> {
         // A read at the leader waits for no commit. A read at a follower waits for none that is still open.
         let of_leader = incidents.iter().filter(|(node, _)| *node == leader && timing.summary.is_write);
         let commit = |(_, incident): &(NodeId, Incident)| {
-            let waited = overlap((timing.handed_on, timing.ready), (incident.from, incident.to))?;
+            let waited = overlap((timing.delivered_at, timing.ready), (incident.from, incident.to))?;
             Some((incident.majority_by()?, waited))
         };
         let commits = of_leader.filter_map(commit).collect();
@@ -186,7 +186,7 @@ impl<'a> Analysis<'a> {
         self.assign(Candidate::LongCommand, leader, IncidentKind::LongCommand, whole);
         self.assign_to_majority(Candidate::Fsync, IncidentKind::Fsync);
         if self.timing.was_queued {
-            self.explain(Candidate::Admission, id, (self.timing.began, self.timing.handed_on));
+            self.explain(Candidate::Admission, id, (self.timing.began, self.timing.delivered_at));
         }
         self.assign_to_work_on(large);
         self.assign_to_majority(Candidate::Backlog, IncidentKind::Backlog);
@@ -251,7 +251,7 @@ impl<'a> Analysis<'a> {
         // A leader that hands over holds the forwarded requests, and reports no incident.
         let has_changed_leader = self.incidents(id, IncidentKind::Election).next().is_some();
         if leader != id && reports(leader) && !has_changed_leader {
-            self.explain(Candidate::Link { from: id }, leader, (self.timing.handed_on, self.timing.ready));
+            self.explain(Candidate::Link { from: id }, leader, (self.timing.delivered_at, self.timing.ready));
         }
         self.shares.retain(|share| !matches!(share.candidate, Candidate::Link { .. }) || share.time >= LINK_DELAY_MIN);
     }
@@ -346,7 +346,7 @@ impl<'a> Analysis<'a> {
     }
 
     fn timeline(&self) -> Timeline {
-        let RequestTiming { began, handed_on, ready, ended, socket_wait, .. } = *self.timing;
+        let RequestTiming { began, delivered_at, ready, ended, socket_wait, .. } = *self.timing;
         let (id, mut timeline) = (self.evidence.id, Timeline::default());
         let span = |node, kind, (from, to): Interval| Span::new(node, kind, None, from.since(began), to.since(from));
         timeline.took = self.timing.took();
@@ -356,7 +356,7 @@ impl<'a> Analysis<'a> {
             return timeline;
         }
         timeline.spans.push(self.timing.first_span(id));
-        timeline.spans.push(span(id, SpanKind::Consensus, (handed_on, ready)));
+        timeline.spans.push(span(id, SpanKind::Consensus, (delivered_at, ready)));
         if let Some(&(node, waited)) = self.commits.iter().max_by_key(|(_, (from, to))| to.since(*from)) {
             timeline.majority_by = Some(node);
             timeline.spans.push(span(self.leader, SpanKind::AppendToCommit, waited));

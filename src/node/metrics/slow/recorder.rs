@@ -201,7 +201,7 @@ impl Recorder {
         let took_ns = timing.ended.0.saturating_sub(timing.began.0);
         if timing.summary.is_write && timing.leader.is_some() {
             // A flood's own wait must not raise the threshold for the other clients.
-            let admitted = if timing.was_queued { timing.handed_on } else { timing.began };
+            let admitted = if timing.was_queued { timing.delivered_at } else { timing.began };
             self.last_write_ns.store(timing.ended.0.saturating_sub(admitted.0), Relaxed);
         }
         if took_ns >= self.threshold_ns.load(Relaxed) {

@@ -74,12 +74,12 @@ pub struct RequestTiming {
     pub requests: u32,
     /// The loop woke up for the request. After a wait for admission, it is the start of that wait.
     pub began: Moment,
-    /// The request has waited for admission from `began` until `handed_on`.
+    /// The request has waited for admission from `began` until `delivered_at`.
     pub was_queued: bool,
     /// A loop of this node had bulk work in flight meanwhile. The recorder sets it for a slow request.
     pub is_beside_bulk_work: bool,
     /// The loop gave the request to consensus.
-    pub handed_on: Moment,
+    pub delivered_at: Moment,
     /// Consensus had the answer.
     pub ready: Moment,
     /// The loop has written the answer.
@@ -111,7 +111,7 @@ impl RequestTiming {
             began: now,
             was_queued: false,
             is_beside_bulk_work: false,
-            handed_on: now,
+            delivered_at: now,
             ready: now,
             ended: now,
             leader: None,
@@ -128,7 +128,7 @@ impl RequestTiming {
         if self.leader.is_some() && (self.was_queued || self.is_beside_bulk_work) {
             self.took()
         } else if self.was_queued {
-            self.handed_on.since(self.began)
+            self.delivered_at.since(self.began)
         } else {
             Duration::ZERO
         }
@@ -137,6 +137,6 @@ impl RequestTiming {
     /// The stage before consensus. `node`: this node.
     pub fn first_span(&self, node: NodeId) -> Span {
         let kind = if self.was_queued { SpanKind::AdmissionWait } else { SpanKind::Decode };
-        Span::new(node, kind, None, Duration::ZERO, self.handed_on.since(self.began))
+        Span::new(node, kind, None, Duration::ZERO, self.delivered_at.since(self.began))
     }
 }

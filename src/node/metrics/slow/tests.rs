@@ -209,7 +209,7 @@ fn the_threshold_follows_the_usual_write_and_not_a_burst() {
 
 /// The write has waited for admission during its first 80 ms.
 fn queued() -> RequestTiming {
-    RequestTiming { was_queued: true, handed_on: Moment(1080 * MS), ..write() }
+    RequestTiming { was_queued: true, delivered_at: Moment(1080 * MS), ..write() }
 }
 
 #[test]
@@ -237,7 +237,7 @@ fn the_queued_requests_of_a_flood_are_counted_and_hide_no_other_request() {
 #[test]
 fn bulk_work_is_the_cause_of_a_served_request_that_has_no_other() {
     let admitted_at_once = RequestTiming { is_beside_bulk_work: true, ..write() };
-    let briefly_queued = RequestTiming { handed_on: Moment(1010 * MS), ..queued() };
+    let briefly_queued = RequestTiming { delivered_at: Moment(1010 * MS), ..queued() };
     for timing in [admitted_at_once, briefly_queued] {
         assert_eq!(blamed(&timing, &[]), (Cause::Admission, Some(1)));
         assert_eq!(blamed(&timing, &[(1, Backlog, 900, 1200, 0)]), (Cause::Admission, Some(1)));
@@ -299,6 +299,6 @@ fn an_unknown_cause_names_the_innermost_stage_with_half_of_the_time() {
     let said = |timing, noted: &[Noted]| attribute(&timing, &evidence(noted), SETTLED).sentence;
     let inner = said(write(), &[(1, Commit, 1030, 1090, 1), (1, Fsync, 1030, 1040, 0)]);
     assert!(inner.ends_with("The largest stage was \"append to commit\" on node 1, with 60.0 ms."), "{inner}");
-    let longest = said(RequestTiming { handed_on: Moment(1030 * MS), ready: Moment(1060 * MS), ..write() }, &[]);
+    let longest = said(RequestTiming { delivered_at: Moment(1030 * MS), ready: Moment(1060 * MS), ..write() }, &[]);
     assert!(longest.ends_with("\"apply to reply\" on node 1, with 40.0 ms."), "{longest}");
 }

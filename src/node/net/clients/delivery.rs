@@ -40,7 +40,7 @@ impl Clients {
         self.meter.begin_batch();
         for mut outgoing in self.dispatcher.take_outgoing() {
             if let Outgoing::Event {
-                event: FromNet::Request { origin, request, handed_on, .. },
+                event: FromNet::Request { origin, request, delivered_at, .. },
                 client: Some(id),
                 queued_at,
             } = &mut outgoing
@@ -55,7 +55,7 @@ impl Clients {
                     own_replies.push((*origin, reply));
                     continue;
                 }
-                *handed_on = self.meter.on_request(origin, request, connection, *queued_at, now);
+                *delivered_at = self.meter.on_request(origin, request, connection, *queued_at, now);
             }
             self.watches.dispatch(now, outgoing, consensus);
         }

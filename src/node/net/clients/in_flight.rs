@@ -67,7 +67,7 @@ pub struct Handoff<'a> {
     /// The time at which the request began to wait for admission. It is zero if the request has not waited.
     pub queued_at: Moment,
     /// The time of the delivery.
-    pub handed_on: Moment,
+    pub delivered_at: Moment,
     pub is_traced: bool,
 }
 
@@ -104,17 +104,17 @@ impl InFlightRequests {
     /// Begins to time a request. Returns [`InFlightId::NONE`] if the request is not timed.
     #[inline]
     pub fn add(&mut self, handoff: &Handoff<'_>) -> InFlightId {
-        let &Handoff { request, origin, client, source, began, queued_at, handed_on, is_traced } = handoff;
+        let &Handoff { request, origin, client, source, began, queued_at, delivered_at, is_traced } = handoff;
         let summary = RequestSummary::from_request(request);
         let Some(stages) = self.stages.as_ref().filter(|_| summary.is_some() || is_traced) else {
             return InFlightId::NONE;
         };
         if self.cost >= BULK_COST {
-            stages.recorder.note_bulk_work(handed_on);
+            stages.recorder.note_bulk_work(delivered_at);
         }
         let was_queued = queued_at != Moment::ZERO;
-        // `handed_on` is one clock reading for several connections, so it may be older than `queued_at`.
-        let began = if was_queued { queued_at.min(handed_on) } else { began };
+        // `delivered_at` is one clock reading for several connections, so it may be older than `queued_at`.
+        let began = if was_queued { queued_at.min(delivered_at) } else { began };
         let arrived =
             RequestTiming::new(summary.unwrap_or(RequestSummary::NOTHING), client, origin.requester.caller, began);
         let requests = match request.describe().subject {
@@ -124,7 +124,7 @@ impl InFlightRequests {
         };
         let cost = origin.charge.regular;
         let entry = InFlightRequest {
-            timing: RequestTiming { was_queued, handed_on, requests, ..arrived },
+            timing: RequestTiming { was_queued, delivered_at, requests, ..arrived },
             may_be_slow: summary.is_some(),
             source,
             cost,
@@ -148,7 +148,7 @@ impl InFlightRequests {
     pub fn on_reply(&mut self, id: InFlightId, reply: &Reply, ready: Moment) -> Option<UnreadReply> {
         let slot = id.slot()?;
         let InFlightRequest { timing, may_be_slow, .. } = &mut self.table[slot as usize % REQUESTS_MAX];
-        timing.ready = ready.max(timing.handed_on);
+        timing.ready = ready.max(timing.delivered_at);
         timing.leader = reply.leader.as_ref().filter(|_| reply.result.is_ok()).map(|leader| leader.id);
         self.replied.push(slot);
         if timing.summary.is_write || !*may_be_slow || !is_large(reply) {
@@ -237,15 +237,15 @@ impl InFlightRequests {
     pub fn timeline(&self, id: InFlightId, node: NodeId) -> Option<Timeline> {
         let (stages, slot) = (self.stages.as_ref()?, id.slot()?);
         let timing = &self.table[slot as usize % REQUESTS_MAX].timing;
-        let RequestTiming { began, handed_on, ready, .. } = *timing;
+        let RequestTiming { began, delivered_at, ready, .. } = *timing;
         let span = |kind, from: Moment, to: Moment| Span::new(node, kind, None, from.since(began), to.since(from));
         let now = stages.now();
         let mut timeline = stages.recorder.take_timeline(slot).unwrap_or_default();
         // Consensus measures its spans from the delivery, but the timeline begins when the loop has read the request.
         // So shift the spans by the difference.
-        timeline.spans.iter_mut().for_each(|span| span.start = span.start.saturating_add(handed_on.since(began)));
+        timeline.spans.iter_mut().for_each(|span| span.start = span.start.saturating_add(delivered_at.since(began)));
         if timeline.spans.is_empty() {
-            timeline.spans.push(span(SpanKind::Consensus, handed_on, ready));
+            timeline.spans.push(span(SpanKind::Consensus, delivered_at, ready));
         }
         timeline.spans.insert(0, timing.first_span(node));
         timeline.spans.push(span(SpanKind::ApplyToReply, ready, now));
@@ -294,7 +294,7 @@ mod tests {
                     source: LatencySource::Client,
                     began: now,
                     queued_at: Moment::ZERO,
-                    handed_on: now,
+                    delivered_at: now,
                     is_traced: false,
                 });
                 in_flight.on_reply(id, &reply, now);

@@ -92,7 +92,7 @@ impl RequestMeter {
         queued_at: Moment,
         now: Instant,
     ) -> Moment {
-        let handed_on = self.stages.hand_on(now, origin.requests);
+        let delivered_at = self.stages.on_delivery(now, origin.requests);
         if let Some(connection) = connection {
             let is_traced = connection.ordered().is_some_and(|client| client.trace.is_some());
             let is_from_page = connection.multiplexed().is_some_and(|client| client.is_from_page);
@@ -104,11 +104,11 @@ impl RequestMeter {
                 source: if is_from_page { LatencySource::LivePage } else { LatencySource::Client },
                 began,
                 queued_at,
-                handed_on,
+                delivered_at,
                 is_traced,
             });
         }
-        handed_on
+        delivered_at
     }
 
     /// Notes that a reply has arrived. `ready` is the time at which consensus finished the reply.

@@ -38,7 +38,7 @@ pub struct Admission {
     share: Option<BudgetShare>,
     memory_pressure: MemoryPressure,
     /// The expected size of all replies that one ordered connection may have open.
-    pub(crate) pipelined_answers_bytes_max: usize,
+    pub(crate) pipelined_replies_bytes_max: usize,
     /// How many of the `requests` are polls that wait for a change. Such polls don't count against the limit, because
     /// each connection or call has at most one waiting poll.
     waiting_polls: usize,
@@ -53,7 +53,7 @@ impl Admission {
             own_max: requests_max,
             share: None,
             memory_pressure: MemoryPressure::Low,
-            pipelined_answers_bytes_max: usize::MAX,
+            pipelined_replies_bytes_max: usize::MAX,
             waiting_polls: 0,
             refusals,
         }

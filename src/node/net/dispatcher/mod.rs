@@ -209,7 +209,7 @@ impl Dispatcher {
         self.waiting.set_budget(memory.budget_bytes);
         // The node copies each admitted write several times, outside the budget. So the windows borrow no memory.
         self.scheduler.limit_windows(memory.assured_bytes as u64 / 4);
-        self.admission.pipelined_answers_bytes_max = memory.budget_bytes / 4;
+        self.admission.pipelined_replies_bytes_max = memory.budget_bytes / 4;
     }
 
     pub fn set_borrowed_memory(&mut self, memory: &PortMemory) {

@@ -83,7 +83,7 @@ impl OutgoingQueue {
         request: Request,
         if_not_leading: IfNotLeading,
     ) {
-        let event = FromNet::Request { origin, request, if_not_leading, handed_on: Moment::ZERO };
+        let event = FromNet::Request { origin, request, if_not_leading, delivered_at: Moment::ZERO };
         self.events.push(Outgoing::Event { event, client: Some(client), queued_at: self.queued_at });
     }
 

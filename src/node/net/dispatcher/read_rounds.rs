@@ -85,7 +85,7 @@ impl<Reads> ReadRounds<Reads> {
             origin: Origin { requester: Requester::local(Caller::NODE), ..Origin::new(self.address, number) },
             request: Request::for_revision(),
             if_not_leading: IfNotLeading::Read,
-            handed_on: Moment::ZERO,
+            delivered_at: Moment::ZERO,
         })
     }
 

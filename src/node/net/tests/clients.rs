@@ -69,8 +69,8 @@ fn a_refusal_by_the_net_thread_names_no_leader() {
     let done = Reply { leader: Some(leader), ..value(&"1".into()) };
     node.send(ToNet::Reply { origin, ready: Moment::ZERO, reply: done.clone() });
     for (id, code) in [(1, Some(ErrorCode::ValueTooLarge)), (2, None), (3, Some(ErrorCode::Busy))] {
-        let (replied, reply) = client.reply();
-        assert_eq!((replied, reply.result.err().map(|error| error.code)), (id, code));
+        let (reply_id, reply) = client.reply();
+        assert_eq!((reply_id, reply.result.err().map(|error| error.code)), (id, code));
         assert_eq!(reply.leader, done.leader.clone().filter(|_| code.is_none()));
     }
     let page = include_str!("../../../manual/formats.md").split_whitespace().collect::<Vec<_>>().join(" ");

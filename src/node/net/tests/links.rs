@@ -646,8 +646,8 @@ fn in_the_reserve_for_peers_every_request_in_frames_is_answered_busy_under_its_i
     second.write(&bytes);
     second.end();
     for id in 1..=3 {
-        let (replied, reply) = second.reply();
-        assert_eq!((replied, reply.result.unwrap_err().code, reply.leader), (id, ErrorCode::Busy, None));
+        let (reply_id, reply) = second.reply();
+        assert_eq!((reply_id, reply.result.unwrap_err().code, reply.leader), (id, ErrorCode::Busy, None));
     }
     assert_eq!(second.rest(), b"");
     node.await_count(&mut first, "its end", |counters| counters.closed(CloseReason::TooManyConnections) == 1);

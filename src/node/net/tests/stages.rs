@@ -40,11 +40,11 @@ fn each_request_is_measured_to_where_it_is_handed_on_and_each_reply_to_its_socke
     client.write("PUT a 1\nPUT b 2\nPING\n");
     let requests = [(); 2].map(|()| {
         node.expect("a request", |event| match event {
-            FromNet::Request { origin, handed_on, .. } => Some((origin, handed_on)),
+            FromNet::Request { origin, delivered_at, .. } => Some((origin, delivered_at)),
             _ => None,
         })
     });
-    assert!(requests.iter().all(|(_, handed_on)| *handed_on > Moment::ZERO), "{requests:?}");
+    assert!(requests.iter().all(|(_, delivered_at)| *delivered_at > Moment::ZERO), "{requests:?}");
     let ready = stages.now();
     let reply = |(origin, _): (Origin, Moment)| ToNet::Reply { origin, ready, reply: put_done() };
     crate::send_all(&node.mailbox, &mut requests.map(reply).into());
@@ -68,8 +68,8 @@ fn however_often_latencies_are_asked_for_they_are_put_together_once_a_turn() {
     let mut client = node.connect();
     client.write(&bytes);
     for id in 0..asked {
-        let (replied, reply) = client.reply();
-        assert_eq!(replied, id);
+        let (reply_id, reply) = client.reply();
+        assert_eq!(reply_id, id);
         match reply.result {
             Ok(Outcome::Latency(latency)) => {
                 let said = latency.stages.iter().find(|said| said.stage == Stage::Fsync).unwrap();
@@ -105,9 +105,9 @@ fn a_node_that_does_not_measure_says_so_and_marks_no_request() {
     client.write(&bytes);
     let none = Outcome::Latency(Box::new(Latency { id: node_id(1), stages: Vec::new() }));
     assert_eq!(client.reply(), (3, Reply { result: Ok(none), leader: None }));
-    let handed_on = node.expect("a request", |event| match event {
-        FromNet::Request { handed_on, .. } => Some(handed_on),
+    let delivered_at = node.expect("a request", |event| match event {
+        FromNet::Request { delivered_at, .. } => Some(delivered_at),
         _ => None,
     });
-    assert_eq!(handed_on, Moment::ZERO);
+    assert_eq!(delivered_at, Moment::ZERO);
 }

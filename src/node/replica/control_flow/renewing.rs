@@ -12,7 +12,7 @@ use std::time::Duration;
 use raftkv_api::{LeaseResult, Outcome, Request};
 use raftkv_base::LeaseId;
 use raftkv_base::guard::{Guard, mutant};
-use raftkv_interthread::reads::of_refusal;
+use raftkv_interthread::reads::transaction_error;
 
 use crate::context::TurnContext;
 use crate::control_flow::Replica;
@@ -114,7 +114,7 @@ impl Replica {
         let now_ms = self.turn.advance_time();
         let lease = match self.keep_alives.judge(&self.turn, id, now_ms) {
             KeepAliveVerdict::Renew(lease) => Ok(lease),
-            KeepAliveVerdict::Refuse(refusal) => Err(of_refusal(&refusal)),
+            KeepAliveVerdict::Refuse(refusal) => Err(transaction_error(&refusal)),
             KeepAliveVerdict::Propose => return KeepAliveStep::Propose,
         };
         let permission = if mutant(Guard::KeepAlivePermitted) {
@@ -141,7 +141,7 @@ pub(super) fn log_renewals(
     batch: &mut WriteBatch<'_>,
     effects: &mut Effects,
 ) {
-    let keys = timed_keys(batch.commands_outside_runs());
+    let keys = timed_keys(batch.commands_outside_groups());
     if keys.is_empty() {
         return;
     }

@@ -79,7 +79,7 @@ impl Replica {
     ) {
         if let Err(error) = self.access.check_members_request(&self.turn, recipient, request, route) {
             let refused = RefusedChange { error, reason: None };
-            return effects.reply(recipient, self.turn.cluster.reply(refused.into_answer(request)));
+            return effects.reply(recipient, self.turn.cluster.reply(refused.into_result(request)));
         }
         self.auditor.on_members_request(&self.turn.state, recipient, route);
         match route {
@@ -92,7 +92,7 @@ impl Replica {
                 match begun {
                     Ok(Some(proposed)) => self.membership.await_change(self.turn.now, recipient, proposed),
                     Ok(None) => effects.reply(recipient, members_reply(&self.turn, &self.budget)),
-                    Err(refused) => effects.reply(recipient, self.turn.cluster.reply(refused.into_answer(request))),
+                    Err(refused) => effects.reply(recipient, self.turn.cluster.reply(refused.into_result(request))),
                 }
             }
             MembersRoute::Transfer { to } if to == Some(self.turn.cluster.id()) => {

@@ -142,11 +142,11 @@ impl RejoinRequests {
     }
 
     fn is_due(&self, turn: &TurnContext, id: NodeId, asking: InstanceId) -> bool {
-        let Some((replying_node, since)) = turn.cluster.raft().foreign_directory_of(id) else { return false };
+        let Some((replying_directory, since)) = turn.cluster.raft().foreign_directory_of(id) else { return false };
         let is_old_silent = turn.now.since(since) >= self.silence_min && !self.duplicated_at.contains_key(&id);
         turn.cluster.level() >= REJOIN_LEVEL
             && (is_majority_ready_without(turn, id) || mutant(Guard::RejoinNeedsMajority))
-            && replying_node == asking
+            && replying_directory == asking
             && turn.cluster.raft().keeps_up(id)
             && (is_old_silent || mutant(Guard::RejoinAfterSilence))
     }

@@ -4,7 +4,7 @@ use raftkv_api::{
     Instruction, InstructionResult, Leader, Outcome, Reply, ReplyResult, Request, RoutineResult, TimeLeft,
 };
 use raftkv_base::Moment;
-use raftkv_interthread::reads::{Permit, of_routine};
+use raftkv_interthread::reads::{Permit, routine_outcome};
 use raftkv_kv::{LeaseEnds, View};
 
 use crate::cluster::ClusterState;
@@ -53,7 +53,7 @@ pub(super) fn read(
         }
         ReadRoute::KeyTimeLeft(key) => clock.time_left(view, |now_ms| view.key_time_left(key, now_ms)),
         ReadRoute::LeaseTimeLeft(lease) => clock.time_left(view, |now_ms| view.lease_time_left(lease, now_ms)),
-        ReadRoute::Routine(routine) => of_routine(match routine.root() {
+        ReadRoute::Routine(routine) => routine_outcome(match routine.root() {
             Instruction::Survey(prefix) => Ok(survey(state, view, prefix)),
             _ => {
                 let (now_ms, ends) = clock.sample();

@@ -44,7 +44,7 @@ pub fn ask_as(rig: &mut Rig, user: &str, request: Request) -> Effects {
     let caller =
         rig.shared.served.access().identify_certificate(user).map_or(Caller::ANONYMOUS, |identity| identity.caller);
     let origin = Origin { requester: Requester::local(caller), ..Origin::single(CLIENT, 99) };
-    rig.on_net(FromNet::Request { origin, request, if_not_leading: IfNotLeading::Forward, handed_on: Moment::ZERO })
+    rig.on_net(FromNet::Request { origin, request, if_not_leading: IfNotLeading::Forward, delivered_at: Moment::ZERO })
 }
 
 pub fn codes(effects: &Effects) -> Vec<Option<ErrorCode>> {
@@ -103,7 +103,7 @@ fn a_leader_that_has_not_applied_its_users_logs_the_list_of_a_user_as_one_comman
         origin,
         request,
         if_not_leading: IfNotLeading::Forward,
-        handed_on: Moment::ZERO,
+        delivered_at: Moment::ZERO,
     });
     let logged = raftkv_api::protobuf::decode_envelope(effects.raft.persists[0].entries[0].data.clone()).unwrap();
     let kinds = Vec::from_iter(logged.commands.into_iter().map(|command| command.kind));

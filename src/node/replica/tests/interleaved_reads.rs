@@ -19,7 +19,7 @@ fn send(rig: &mut Rig, first: u64, steps: &[Step]) -> Effects {
         for (sequence, step) in (first..).zip(steps) {
             let origin = Origin { is_interleaved: step.is_none(), ..Origin::single(CLIENT, sequence) };
             let (request, if_not_leading) = (request_of(*step), IfNotLeading::Forward);
-            replica.on_net(FromNet::Request { origin, request, if_not_leading, handed_on: Moment::ZERO }, effects);
+            replica.on_net(FromNet::Request { origin, request, if_not_leading, delivered_at: Moment::ZERO }, effects);
         }
     })
 }

@@ -175,7 +175,7 @@ fn a_list_shares_an_entry_with_other_writes_and_gets_one_reply() {
     let mut effects = Effects::default();
     for (sequence, request) in (1..).zip([put(), list(), put()]) {
         let (origin, if_not_leading) = (Origin::single(CLIENT, sequence), IfNotLeading::Forward);
-        let request = FromNet::Request { origin, request, if_not_leading, handed_on: Moment::ZERO };
+        let request = FromNet::Request { origin, request, if_not_leading, delivered_at: Moment::ZERO };
         rig.replica.begin_turn(rig.now);
         rig.replica.on_net(request, &mut effects);
     }
@@ -245,7 +245,7 @@ fn following() -> Rig {
 /// Sends a read that node 1 must answer even as a follower.
 fn read_here(rig: &mut Rig, sequence: u64) -> Effects {
     let (origin, if_not_leading) = (Origin::single(CLIENT, sequence), IfNotLeading::Read);
-    let request = FromNet::Request { origin, request: get(), if_not_leading, handed_on: Moment::ZERO };
+    let request = FromNet::Request { origin, request: get(), if_not_leading, delivered_at: Moment::ZERO };
     rig.on_net(request)
 }
 
@@ -357,7 +357,7 @@ fn a_refusal_names_the_leader_also_if_the_link_to_it_refused_the_request() {
         origin,
         request: get(),
         if_not_leading: IfNotLeading::Refuse,
-        handed_on: Moment::ZERO,
+        delivered_at: Moment::ZERO,
     });
     let id = forwarded(&rig.ask(get()));
     let reply = Reply::refused(ErrorCode::Busy, "the link is full", None);
@@ -477,7 +477,7 @@ fn requests_of_a_turn_in_which_the_lead_is_lost_go_to_the_next_leader() {
     for (sequence, request) in [(1, put()), (2, get())] {
         let origin = Origin::single(CLIENT, sequence);
         let request =
-            FromNet::Request { origin, request, if_not_leading: IfNotLeading::Forward, handed_on: Moment::ZERO };
+            FromNet::Request { origin, request, if_not_leading: IfNotLeading::Forward, delivered_at: Moment::ZERO };
         rig.replica.begin_turn(rig.now);
         rig.replica.on_net(request, &mut effects);
     }

@@ -363,7 +363,7 @@ impl Scripting {
         let id = ConnectionId { slot: connection, generation: 0 };
         let origin = Origin { requester, ..Origin::single(id, connection.into()) };
         let if_not_leading = IfNotLeading::Forward;
-        let event = FromNet::Request { origin, request: script(command), if_not_leading, handed_on: Moment::ZERO };
+        let event = FromNet::Request { origin, request: script(command), if_not_leading, delivered_at: Moment::ZERO };
         self.step(|rig| rig.on_net(event));
     }
 
@@ -512,7 +512,7 @@ fn a_nearly_full_disk_judges_the_first_script_of_a_refused_pipeline_alone() {
 }
 
 #[test]
-fn a_pipeline_ends_before_the_script_whose_reply_would_make_its_reply_large() {
+fn a_pipeline_ends_before_the_script_whose_result_would_make_its_reply_large() {
     let mut node = Scripting::new();
     node.put(vec![b'7'; limits::SMALL_CLIENT_BYTES]);
     node.commit();

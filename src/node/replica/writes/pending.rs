@@ -56,15 +56,15 @@ impl PendingWrite {
     pub(super) fn reply(self, mut results: impl Iterator<Item = CommandResult>) -> ReplyResult {
         match self.kind {
             WriteKind::Single | WriteKind::LoneRangeDelete | WriteKind::LimitedRangeDelete => {
-                reply::of_command(results.next().expect("a request has a command"))
+                reply::for_command(results.next().expect("a request has a command"))
             }
             WriteKind::RangeDelete => range_deletes::reply(results.next().expect("a request has a command")),
-            WriteKind::List => reply::of_list(results.take(self.length)),
+            WriteKind::List => reply::for_list(results.take(self.length)),
             WriteKind::WriteGroup | WriteKind::Scripts if self.refusals.is_empty() => {
-                Ok(Outcome::WriteGroup(results.take(self.length).map(reply::of_command).collect()))
+                Ok(Outcome::WriteGroup(results.take(self.length).map(reply::for_command).collect()))
             }
             WriteKind::WriteGroup | WriteKind::Scripts => {
-                let mut next = || reply::of_command(results.next().expect("an admitted write has a command"));
+                let mut next = || reply::for_command(results.next().expect("an admitted write has a command"));
                 Ok(Outcome::WriteGroup(
                     self.refusals.into_iter().map(|refusal| refusal.map_or_else(&mut next, Err)).collect(),
                 ))

@@ -296,12 +296,12 @@ pub fn encode_entry(times: EntryTimes, proposals: &[Proposal]) -> Bytes {
             proposals.iter().for_each(|proposal| proposal.append_to(data))
         });
     }
-    let groups = proposals.chunk_by(|one, next| one.recipient.caller() == next.recipient.caller());
-    let bytes_max = bytes_max + groups.clone().count() * CALLER_BYTES_MAX;
+    let by_caller = proposals.chunk_by(|one, next| one.recipient.caller() == next.recipient.caller());
+    let bytes_max = bytes_max + by_caller.clone().count() * CALLER_BYTES_MAX;
     encode_envelope_with(version.max(CALLERS_ENVELOPE_VERSION), times, bytes_max, |data| {
-        for group in groups {
-            append_command(&CommandKind::Caller(group[0].recipient.caller()).into(), data);
-            group.iter().for_each(|proposal| proposal.append_to(data));
+        for same_caller in by_caller {
+            append_command(&CommandKind::Caller(same_caller[0].recipient.caller()).into(), data);
+            same_caller.iter().for_each(|proposal| proposal.append_to(data));
         }
     })
 }

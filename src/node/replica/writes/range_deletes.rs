@@ -52,7 +52,7 @@ pub fn restore(command: &mut Command) {
 /// The reply to a command that [`lift_limit`] has changed.
 #[cold]
 pub fn reply(result: CommandResult) -> ReplyResult {
-    let Outcome::Routine(routine) = reply::of_command(result)? else { return Err(Error::unexpected_reply()) };
+    let Outcome::Routine(routine) = reply::for_command(result)? else { return Err(Error::unexpected_reply()) };
     let InstructionResult::Number(count) = routine.returned else { return Err(Error::unexpected_reply()) };
     let results = vec![ActionResult::DeletedRange { count: count.unsigned_abs() }];
     Ok(Outcome::Transaction(Box::new(TransactionResult { revision: routine.revision, unmet: None, results })))

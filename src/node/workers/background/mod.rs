@@ -250,7 +250,7 @@ impl Background {
     }
 
     /// `images` has a random first number, and `reporter` knows the settings.
-    pub fn replying_node(self, images: Images, reporter: Reporter) -> Background {
+    pub fn with_images_and_reporter(self, images: Images, reporter: Reporter) -> Background {
         Background { images, reporter, ..self }
     }
 

@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_without_space_for_its_mark_does_not_start_pass_after_pass() {
+    fn damage_without_space_for_its_suspect_file_does_not_start_pass_after_pass() {
         let now = Moment::ZERO + Duration::from_secs(1);
         let mut scrubber = Scrubber::new(None, Moment::ZERO);
         scrubber.on_unreadable(now);
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_without_space_for_its_mark_is_checked_again_after_a_rest() {
+    fn damage_without_space_for_its_suspect_file_is_checked_again_after_a_rest() {
         let seconds = Duration::from_secs;
         assert_eq!(pause_without_space(seconds(0)), SCRUB_ROOM_RETRY);
         assert_eq!(pause_without_space(seconds(2)), seconds(18));

@@ -1,4 +1,4 @@
-//! Replies which data this node stores, and how much space they take. `raftkv status` shows this. It runs on the background
+//! Reports which data this node stores, and how much space they take. `raftkv status` shows this. It runs on the background
 //! thread, because it reads files.
 
 use std::io::ErrorKind;

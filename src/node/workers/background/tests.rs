@@ -195,10 +195,10 @@ fn the_rest_of_a_snapshot_ends_when_the_log_lacks_space() {
 }
 
 #[test]
-fn a_conflict_is_marked_on_a_full_disk_and_after_a_refused_attempt() {
+fn a_conflict_is_recorded_on_a_full_disk_and_after_a_refused_attempt() {
     let memory = MemoryDisk::new();
     let (mut background, _wal) = background(&memory);
-    let durable_mark = || {
+    let durable_conflict_file = || {
         let copy = memory.fork();
         copy.crash();
         copy.contents("conflict")
@@ -206,11 +206,11 @@ fn a_conflict_is_marked_on_a_full_disk_and_after_a_refused_attempt() {
     memory.fail_nth(DiskOperation::Create, 1);
     let event = BackgroundEvent::RecordConflict(HistoryConflict::default());
     background.on_event(Moment::ZERO, event, &mut Told::default()).unwrap();
-    assert_eq!(durable_mark(), None);
+    assert_eq!(durable_conflict_file(), None);
     memory.set_capacity(memory.used_bytes());
     background.on_time(Moment::ZERO + FULL_RETRY, &mut Told::default()).unwrap();
-    assert_eq!(durable_mark(), Some(Vec::new()));
+    assert_eq!(durable_conflict_file(), Some(Vec::new()));
     memory.set_capacity(u64::MAX);
     background.on_time(Moment::ZERO + 2 * FULL_RETRY, &mut Told::default()).unwrap();
-    assert!(durable_mark().unwrap().starts_with(b"raftkv conflict"));
+    assert!(durable_conflict_file().unwrap().starts_with(b"raftkv conflict"));
 }

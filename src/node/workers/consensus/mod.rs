@@ -376,12 +376,12 @@ impl Consensus {
             && let Some(request) = self.requests.pop_front()
         {
             budget = budget.saturating_sub(turn_share_of(&request));
-            if let FromNet::Request { origin, handed_on, .. } = request {
-                self.meter.on_request(now, handed_on, origin.requests);
+            if let FromNet::Request { origin, delivered_at, .. } = request {
+                self.meter.on_request(now, delivered_at, origin.requests);
                 if origin.in_flight.is_traced()
                     && let Some((_, tracer)) = &mut self.observers
                 {
-                    tracer.on_request(now, origin.in_flight, handed_on);
+                    tracer.on_request(now, origin.in_flight, delivered_at);
                 }
             }
             self.replica.on_net(request, &mut self.effects);

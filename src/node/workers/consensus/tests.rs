@@ -49,8 +49,8 @@ fn a_turn_takes_as_many_writes_in_lists_as_single_ones() {
         let origin = Origin::single(CLIENT, sequence);
         let request = Request::Writes(vec![operation.clone(); WRITES_MAX]);
         let if_not_leading = IfNotLeading::Forward;
-        let handed_on = Moment::ZERO;
-        ConsensusEvent::FromNet(FromNet::Request { origin, request, if_not_leading, handed_on })
+        let delivered_at = Moment::ZERO;
+        ConsensusEvent::FromNet(FromNet::Request { origin, request, if_not_leading, delivered_at })
     };
     let lists = TURN_REQUESTS_MAX / WRITES_MAX;
     consensus.turn(|| rig.now, (0..3 * lists as u64).map(request), &mut Sent::default());
@@ -150,7 +150,7 @@ fn a_follower_applies_at_once_while_a_read_waits() {
     let (mut consensus, now) = follower();
     assert_eq!(applied_after(&mut consensus, now, Some(committed_put(2, 1))), 1);
     let origin = Origin::single(CLIENT, 0);
-    let read = FromNet::Request { origin, request: get(), if_not_leading: IfNotLeading::Read, handed_on: now };
+    let read = FromNet::Request { origin, request: get(), if_not_leading: IfNotLeading::Read, delivered_at: now };
     assert_eq!(applied_after(&mut consensus, now, Some(ConsensusEvent::FromNet(read))), 2);
     assert_eq!(applied_after(&mut consensus, now, Some(committed_put(3, 1))), 3);
 }
@@ -162,7 +162,8 @@ fn only_a_leader_whose_disk_completes_the_majority_waits_for_its_disk() {
     rig.lead();
     // Unlike `Rig::ask`, this leaves the persist incomplete.
     let (origin, mut effects) = (Origin::single(CLIENT, 0), Effects::default());
-    let write = FromNet::Request { origin, request: put(), if_not_leading: IfNotLeading::Forward, handed_on: rig.now };
+    let write =
+        FromNet::Request { origin, request: put(), if_not_leading: IfNotLeading::Forward, delivered_at: rig.now };
     rig.replica.begin_turn(rig.now);
     rig.replica.on_net(write, &mut effects);
     rig.replica.end_turn(ApplyPolicy::Now, &mut effects);
@@ -248,7 +249,7 @@ fn a_leader_is_lost_after_three_election_timeouts_in_which_the_process_has_run()
 fn a_confirmed_read_does_not_time_out_during_a_pause() {
     let (mut consensus, now) = follower();
     let origin = Origin::single(CLIENT, 0);
-    let read = FromNet::Request { origin, request: get(), if_not_leading: IfNotLeading::Read, handed_on: now };
+    let read = FromNet::Request { origin, request: get(), if_not_leading: IfNotLeading::Read, delivered_at: now };
     let mut sent = Sent::default();
     consensus.turn(|| now, std::iter::once(ConsensusEvent::FromNet(read)), &mut sent);
     let token = sent.net.iter().find_map(|event| match event {
@@ -369,7 +370,7 @@ fn a_waiting_request_gets_every_tick() {
     let (mut consensus, now) = follower();
     let now = follow_heartbeats(&mut consensus, now, 40);
     let origin = Origin::single(CLIENT, 0);
-    let read = FromNet::Request { origin, request: get(), if_not_leading: IfNotLeading::Read, handed_on: now };
+    let read = FromNet::Request { origin, request: get(), if_not_leading: IfNotLeading::Read, delivered_at: now };
     applied_after(&mut consensus, now, Some(ConsensusEvent::FromNet(read)));
     assert_eq!(consensus.sleeps_until(), Some(now + TICK));
 }
@@ -397,7 +398,7 @@ fn ticks_with(requests: Vec<Request>, after_heartbeat: Duration) -> bool {
     let now = *wakes.last().unwrap() + after_heartbeat;
     let events = requests.into_iter().zip(0..).map(|(request, sequence)| {
         let (origin, if_not_leading) = (Origin::single(CLIENT, sequence), IfNotLeading::Forward);
-        ConsensusEvent::FromNet(FromNet::Request { origin, request, if_not_leading, handed_on: now })
+        ConsensusEvent::FromNet(FromNet::Request { origin, request, if_not_leading, delivered_at: now })
     });
     assert!(consensus.timer.is_due(now));
     consensus.turn(|| now, events, &mut Sent::default());

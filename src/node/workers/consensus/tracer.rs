@@ -72,9 +72,9 @@ impl Tracer {
 
     /// Consensus takes the traced request of a client.
     #[cold]
-    pub fn on_request(&mut self, now: Moment, in_flight: InFlightId, handed_on: Moment) {
-        if let Some(trace) = self.begin(TracedRequest::Client(in_flight), handed_on, now) {
-            trace.add(SpanKind::InboxWait, None, handed_on, now);
+    pub fn on_request(&mut self, now: Moment, in_flight: InFlightId, delivered_at: Moment) {
+        if let Some(trace) = self.begin(TracedRequest::Client(in_flight), delivered_at, now) {
+            trace.add(SpanKind::InboxWait, None, delivered_at, now);
         }
     }
 

@@ -129,7 +129,7 @@ mod tests {
         let (mut problem_lines, mut rig) = (ProblemLines::default(), Rig::start(0));
         rig.lead();
         (2..=5).for_each(|peer| drop(rig.on_net(link_up(peer))));
-        let mut replying_node = |rig: &mut Rig, peers: &[u32]| {
+        let mut lines_after_replies_from = |rig: &mut Rig, peers: &[u32]| {
             rig.now = rig.now + Duration::from_secs(1);
             for peer in peers {
                 rig.receive(
@@ -147,12 +147,15 @@ mod tests {
             rig.tick();
             problem_lines.new_lines(rig.now, &rig.replica)
         };
-        assert_eq!(replying_node(&mut rig, &[2, 3, 4]), []);
-        let lines = replying_node(&mut rig, &[2, 3, 4]);
+        assert_eq!(lines_after_replies_from(&mut rig, &[2, 3, 4]), []);
+        let lines = lines_after_replies_from(&mut rig, &[2, 3, 4]);
         assert!(matches!(&lines[..], [(Level::Warn, line)] if line.starts_with("node 5 at h:5 answers nothing")));
-        assert_eq!(replying_node(&mut rig, &[2, 3, 4]), []);
-        assert_eq!(replying_node(&mut rig, &[2, 3, 4, 5]), [(Level::Info, "node 5 answers again".to_string())]);
-        assert_eq!(replying_node(&mut rig, &[2, 3, 4, 5]), []);
+        assert_eq!(lines_after_replies_from(&mut rig, &[2, 3, 4]), []);
+        assert_eq!(
+            lines_after_replies_from(&mut rig, &[2, 3, 4, 5]),
+            [(Level::Info, "node 5 answers again".to_string())]
+        );
+        assert_eq!(lines_after_replies_from(&mut rig, &[2, 3, 4, 5]), []);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Reads and restores images. `disk/image` describes their format.
+//! Reads and restores images. `disk/snapshot/image` describes their format.
 //!
 //! | file | content |
 //! |---|---|

@@ -159,7 +159,7 @@ fn read_whole(read: RangeRead, needed: Revision, mut restarts: ListingRestarts, 
     read.run(needed, cx, move |read, cx| match (read, next_attempt) {
         (Ok(read), _) => {
             let header = cx.header_at(read.store_revision());
-            read.into_answer(header).finish_as(ResponseKind::UnaryRead, cx)
+            read.into_response(header).finish_as(ResponseKind::UnaryRead, cx)
         }
         (Err(status), Some(next_attempt)) if status.is_compacted() => {
             restarts.try_another()?;
@@ -191,7 +191,7 @@ fn read_chunk(read: RangeRead, needed: Revision, cx: &mut Context<'_>) -> StepRe
 fn send_chunk(mut read: RangeRead, needed: Revision, cx: &mut Context<'_>) -> StepResult {
     if read.is_complete() && !read.has_sorted_chunk() {
         let header = cx.header_at(read.store_revision());
-        return ChunkedMessage::default().with_nested(RANGE_RESPONSE_FIELD, read.into_answer(header)).finish(cx);
+        return ChunkedMessage::default().with_nested(RANGE_RESPONSE_FIELD, read.into_response(header)).finish(cx);
     }
     let chunk = ChunkedMessage::default().with_pairs(KVS_FIELD, read.take_chunk());
     let parked = park(read, cx);

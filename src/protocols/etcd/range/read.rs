@@ -168,7 +168,7 @@ impl RangeRead {
         self.ranking.is_some() && self.pairs.len() > 1 && self.pairs.encoded_bytes() > self.query.chunk_bytes
     }
 
-    /// Takes the pairs for the next message of a stream. The last pair stays for [`RangeRead::into_answer`].
+    /// Takes the pairs for the next message of a stream. The last pair stays for [`RangeRead::into_response`].
     pub fn take_chunk(&mut self) -> Pairs {
         if self.ranking.is_none() {
             return self.take_pairs();
@@ -184,7 +184,7 @@ impl RangeRead {
     }
 
     /// Builds the `RangeResponse`.
-    pub fn into_answer(self, header: ResponseHeader) -> ChunkedMessage {
+    pub fn into_response(self, header: ResponseHeader) -> ChunkedMessage {
         let more = self.matched > self.query.limit;
         ChunkedMessage::with_header(header)
             .with_pairs(KVS_FIELD, self.pairs)

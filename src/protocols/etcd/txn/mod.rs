@@ -215,12 +215,12 @@ impl TxnCall {
     fn respond(mut self, outcome: TxnOutcome, cx: &mut Context<'_>) -> StepResult {
         let revision = outcome.revision();
         if !outcome.has_reads() {
-            return outcome.into_answer(cx.header_at(revision)).finish(cx);
+            return outcome.into_response(cx.header_at(revision)).finish(cx);
         }
         let has_written = outcome.has_written();
         let kind = if has_written { ResponseKind::AfterWrite } else { ResponseKind::UnaryRead };
         outcome.run(revision, cx, move |outcome, cx| match outcome {
-            Ok(outcome) => outcome.into_answer(cx.header_at(revision)).finish_as(kind, cx),
+            Ok(outcome) => outcome.into_response(cx.header_at(revision)).finish_as(kind, cx),
             Err(status) if has_written => Err(status.after_write()),
             Err(status) if status.is_compacted() => {
                 self.restarts.try_another()?;

@@ -6,7 +6,7 @@
 //!    `prev_kv`.
 //! 2. [`TxnOutcome`] runs these reads on the history. The reads run in short *slices*, and release the state's lock
 //!    between them.
-//! 3. [`TxnOutcome::into_answer`] nests the results in the shape of the request.
+//! 3. [`TxnOutcome::into_response`] nests the results in the shape of the request.
 
 use std::sync::Arc;
 use std::vec;
@@ -220,7 +220,7 @@ impl TxnOutcome {
         !self.reads.is_empty()
     }
 
-    pub fn into_answer(self, header: ResponseHeader) -> ChunkedMessage {
+    pub fn into_response(self, header: ResponseHeader) -> ChunkedMessage {
         self.root.into_message(header, &mut self.reads.into_iter())
     }
 }
@@ -284,7 +284,7 @@ impl PerformedKind {
             PerformedKind::Delete { deleted, with_previous } => ChunkedMessage::with_header(header)
                 .with_number(DELETED_FIELD, deleted.cast_unsigned())
                 .with_pairs(PREV_KVS_FIELD, previous(with_previous)),
-            PerformedKind::Range => reads.next().expect("each range has a read").into_answer(header),
+            PerformedKind::Range => reads.next().expect("each range has a read").into_response(header),
             PerformedKind::Txn { succeeded, operations } => {
                 let mut response = ChunkedMessage::with_header(header).with_number(SUCCEEDED_FIELD, succeeded.into());
                 for Performed { revision, kind } in operations {

@@ -6,7 +6,7 @@
 //!
 //! | file | job |
 //! |---|---|
-//! | `commands.rs` | reads a line as a command, and writes the line of a `PUT` |
+//! | `commands/` | reads a line as a command, and writes the line of a `PUT` |
 //! | `front.rs`, `ranges.rs`, `words.rs` | the words before a verb; the arguments for many keys; single words |
 //! | `leases.rs` | times to live, and the commands of leases |
 //! | `history.rs` | the line `HISTORY`, and its reply |

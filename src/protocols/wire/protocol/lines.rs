@@ -21,7 +21,7 @@ pub struct Lines {
     /// No line has been taken yet.
     is_first: bool,
     reader: LineReader,
-    /// The replies that wait for a reply of the node.
+    /// The open replies, which wait for the node.
     open: PendingReplies<OpenReply>,
     /// Memory of the open listings and watches.
     open_replies_bytes: usize,
@@ -43,7 +43,7 @@ enum TracedLine {
 
 #[derive(Debug)]
 enum OpenReply {
-    /// The reply consists of one reply.
+    /// One [`Reply`] of the node holds the whole text.
     Whole(LineForm),
     Paged(Box<PagedReply>),
     Watch(Box<WatchReply>),

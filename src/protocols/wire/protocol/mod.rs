@@ -1,4 +1,4 @@
-//! The interface between a client's connection and its protocol: bytes become requests, and answers become bytes.
+//! The interface between a client's connection and its protocol: bytes become requests, and replies become bytes.
 //!
 //! A [`Protocol`] only decodes and encodes. The connection's `RequestPipeline`, in the crate `net`, detects the protocol,
 //! keeps the order of the requests, and enforces the limits.
@@ -19,7 +19,7 @@
 //! **Simple requests.** [`Protocol::simple`] finds the most frequent requests without an allocation. The connection joins
 //! such writes into groups, and answers such reads straight into its output. [`Protocol::next`] gets only the other requests.
 //!
-//! **Answers in parts.** A listing on a line may be longer than any buffer. Such a reply comes in parts: after each
+//! **Replies in parts.** A listing on a line may be longer than any buffer. Such a reply comes in parts: after each
 //! part, [`Protocol::reply`] returns the request for the next one. The connection sends this request only after the
 //! client has taken most of the output. So a connection holds one part at a time.
 //!
@@ -106,7 +106,7 @@ pub enum Next {
 /// How long a reply can be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplyLength {
-    /// The reply fits into one reply.
+    /// One [`Reply`] of the node holds the whole reply to the client.
     Whole,
     /// The reply may come in parts. Only reads have such replies. Later writes of the connection wait for the last part.
     Parts,
@@ -117,7 +117,7 @@ pub enum ReplyLength {
 pub enum ReplyRemainder {
     /// The reply is complete.
     Nothing,
-    /// The reply goes on with the reply to this request, which must be a read. Only a reply with [`ReplyLength::Parts`]
+    /// The next part comes from this request, which must be a read. Only a reply with [`ReplyLength::Parts`]
     /// can go on.
     Part { request: Request, if_not_leading: IfNotLeading },
     /// Neither this request nor a later one gets a reply. The connection closes after the earlier replies. Redis's

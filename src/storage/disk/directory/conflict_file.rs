@@ -43,9 +43,9 @@ pub(crate) fn recover(disk: &dyn Disk, instance: InstanceId, log: &LogTail) -> i
     disk.sync_dir("")?;
     let bytes =
         read_small(disk, CONFLICT_FILE, CONFLICT_BYTES_MAX).or_else(|error| unreadable(error).map(|_| Vec::new()))?;
-    let Some((marked, conflict)) = decode(&bytes) else { return Ok(Some(HistoryConflict::default())) };
+    let Some((recorded_instance, conflict)) = decode(&bytes) else { return Ok(Some(HistoryConflict::default())) };
     let last_term = log.term_runs.last().map_or(log.start.term, |(_, term)| *term);
-    if marked == instance.to_string() && last_term <= conflict.last_term {
+    if recorded_instance == instance.to_string() && last_term <= conflict.last_term {
         return Ok(Some(conflict));
     }
     log::warn!(target: LOG_TARGET, "the file {CONFLICT_FILE} is removed, because an older version has replaced the log that it protected");
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_counts_even_without_its_content() {
+    fn a_conflict_file_counts_even_without_its_content() {
         let memory = MemoryDisk::new();
         let disk = memory.attach();
         let read = || recover(&*disk, OWN, &log_until_term(3)).unwrap();
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_ends_after_an_older_version_has_replaced_the_log_or_the_directory() {
+    fn a_conflict_file_ends_after_an_older_version_has_replaced_the_log_or_the_directory() {
         for (instance, last_term) in [(OWN, 4), (InstanceId(8), 3)] {
             let memory = MemoryDisk::new();
             let disk = memory.attach();

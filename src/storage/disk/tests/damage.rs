@@ -384,7 +384,7 @@ fn an_entry_that_the_wal_replaces_is_no_longer_missing() {
 }
 
 #[test]
-fn a_damaged_mark_says_that_the_end_is_uncertain() {
+fn a_damaged_suspect_file_says_that_the_end_is_uncertain() {
     let disk = disk_with(3, 600);
     disk.alter(FIRST, 2 * BLOCK + SECTOR + 9, &[0xff, 0, 0xff]);
     assert!(!open_intact(&disk).recovered.damage.end_uncertain);

@@ -140,7 +140,7 @@ fn a_full_disk_does_not_keep_a_node_from_starting() {
 }
 
 #[test]
-fn a_full_disk_does_not_keep_a_node_from_starting_that_has_the_mark_already() {
+fn a_full_disk_does_not_keep_a_node_from_starting_that_has_the_suspect_file_already() {
     let disk = disk_with(2, 700);
     disk.alter("wal/0000000000000001.seg", 4096 + 512 + 9, &[0xff, 0, 0xff]);
     let damage = open_intact(&disk).recovered.damage;

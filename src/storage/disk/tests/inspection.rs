@@ -154,7 +154,7 @@ fn an_unfinished_write_is_no_damage() {
 
 /// The node has found the damage and marked itself, and could not get the entry back yet.
 #[test]
-fn a_marked_node_is_not_intact() {
+fn a_suspect_node_is_not_intact() {
     let disk = MemoryDisk::new();
     assert!(Machine::start(&disk).unwrap().write(20));
     disk.kill();

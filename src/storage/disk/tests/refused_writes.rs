@@ -246,7 +246,7 @@ fn a_repair_on_a_full_disk_continues_later_with_the_offered_entries() {
 
 /// Refuses each write after that of the suspect file in turn: first in the scrub that finds the damage, then in the repair.
 #[test]
-fn damage_that_a_full_disk_keeps_from_being_mended_is_missing_at_once_and_marked_until_it_is_mended() {
+fn damage_that_a_full_disk_keeps_from_being_mended_is_missing_at_once_and_recorded_until_it_is_mended() {
     let base = disk_with(3, 700);
     let lost = entry(2, 1, 700);
     let mut interrupted = 0;
@@ -300,7 +300,7 @@ fn a_start_reports_a_full_disk_also_if_it_has_removed_the_prepared_segments() {
 }
 
 #[test]
-fn a_mark_that_a_full_disk_can_not_remove_goes_later_unless_new_damage_is_found() {
+fn a_suspect_file_that_a_full_disk_can_not_remove_goes_later_unless_new_damage_is_found() {
     let disk = disk_with(3, 700);
     disk.alter("wal/0000000000000001.seg", 3, b"X");
     let mut opened = open_intact(&disk);

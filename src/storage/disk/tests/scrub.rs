@@ -168,7 +168,7 @@ fn a_damaged_header_is_found_by_the_step_that_ends_the_pass_too() {
 
 /// Without space for the suspect file, the scrub leaves the damage as it is. So it can find the damage again.
 #[test]
-fn damage_on_a_full_disk_is_found_again_once_there_is_space_for_the_mark() {
+fn damage_on_a_full_disk_is_found_again_once_there_is_space_for_the_suspect_file() {
     let disk = disk_with(2, 600);
     let mut opened = open_intact(&disk);
     disk.alter(FIRST, 2 * BLOCK + SECTOR + 9, &[0xff, 0, 0xff]);
@@ -257,7 +257,7 @@ impl Disk for Meanwhile {
 
 /// The wal runs on another thread than the scrub.
 #[test]
-fn an_entry_that_is_replaced_while_the_mark_is_written_is_not_missing() {
+fn an_entry_that_is_replaced_while_the_suspect_file_is_written_is_not_missing() {
     let disk = disk_with(3, 600);
     let meanwhile = Arc::new(Meanwhile { disk: disk.attach(), then: Mutex::default() });
     let mut opened = Wal::open(meanwhile.clone(), settings(), None).unwrap();

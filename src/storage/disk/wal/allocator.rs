@@ -26,7 +26,7 @@
 //! A node that starts with an exhausted reserve could not commit the first entry of a term. It would never apply its deletes, and
 //! so never free its disk. Each start therefore grants a further reserve: a quarter of the free space in the active segment.
 //!
-//! A start needs no space, unless it finds damage. Then it writes the suspect file, a small file. Prepared segments
+//! A start needs no space, unless it finds damage. Then it writes the small suspect file. Prepared segments
 //! leave some space for it.
 
 use std::collections::VecDeque;

@@ -196,7 +196,7 @@ impl Repairer {
     /// If entries are still missing.
     pub fn remove_suspect_file(&mut self) -> io::Result<()> {
         let missing = self.missing();
-        assert!(missing.is_empty(), "the mark can't be cleared while {missing:?} are missing");
+        assert!(missing.is_empty(), "the suspect file can't be removed while {missing:?} are missing");
         self.removes_suspect_file = true;
         self.repair_found()?;
         if self.is_waiting_for_space {

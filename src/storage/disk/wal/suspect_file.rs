@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_is_durable_until_it_is_removed() {
+    fn a_suspect_file_is_durable_until_it_is_removed() {
         let disk = MemoryDisk::new();
         assert_eq!(SuspectFile::read(&*disk.attach()).unwrap(), None);
         for suspect_file in [suspect_file(), SuspectFile { end_uncertain: true, more: true, ..suspect_file() }] {
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_with_any_flipped_bit_says_the_worst() {
+    fn a_suspect_file_with_any_flipped_bit_says_the_worst() {
         let bytes = suspect_file().encode().into_bytes();
         for bit in 0..bytes.len() * 8 {
             let mut flipped = bytes.clone();

@@ -23,7 +23,7 @@ impl Command {
                 ..Command::from_write(*write)
             },
             Request::Script(_) => unreachable!("only the effects of a script are a command"),
-            Request::WriteGroup(_) => unreachable!("a run has a command for each write"),
+            Request::WriteGroup(_) => unreachable!("a write group has a command for each write"),
             Request::Get { .. }
             | Request::GetAt { .. }
             | Request::List { .. }

@@ -92,7 +92,7 @@ impl RequestQueue {
         }
         let expected_bytes = (reads + 1).saturating_mul(self.expected_reply_bytes);
         let open_bytes = self.held_reply_bytes + expected_bytes;
-        if self.next_to_dispatch > 0 && open_bytes > admission.pipelined_answers_bytes_max {
+        if self.next_to_dispatch > 0 && open_bytes > admission.pipelined_replies_bytes_max {
             return false;
         }
         let replies_bytes = match self.pacing {
@@ -110,7 +110,7 @@ impl RequestQueue {
         (keys, largest_write_bytes): (usize, usize),
         estimate_reply: impl FnOnce() -> Option<usize>,
     ) -> Option<usize> {
-        let bytes_max = lowered!(SMALL_CLIENT_BYTES).min(admission.pipelined_answers_bytes_max);
+        let bytes_max = lowered!(SMALL_CLIENT_BYTES).min(admission.pipelined_replies_bytes_max);
         let used_bytes = self.bytes.reserved_reply_bytes + self.held_reply_bytes + self.unsent_bytes();
         let written_bytes = keys * (largest_write_bytes + self.bytes.copying_bytes);
         let free_bytes = bytes_max.checked_sub(used_bytes + written_bytes)?;

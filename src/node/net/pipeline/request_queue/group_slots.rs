@@ -94,7 +94,7 @@ impl RequestQueue {
             Joined::Open { added_bytes } => self.held_bytes += added_bytes,
             Joined::New(group) => return self.push_group(group, if_not_leading, admission),
         }
-        let Slot { group_writes, admitted, .. } = self.slots.back_mut().expect("the open run has the last slot");
+        let Slot { group_writes, admitted, .. } = self.slots.back_mut().expect("the open group has the last slot");
         self.requests += 1;
         if self.pacing == Pacing::Eager || (*group_writes as usize).is_multiple_of(lowered!(RESP_MERGED_SETS_MAX)) {
             admission.take();

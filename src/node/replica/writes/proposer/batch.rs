@@ -30,11 +30,11 @@ impl WriteBatch<'_> {
     /// The commands of all writes. This method decodes each *write group*: consecutive small writes that travel as one encoded request.
     pub fn decode_commands(&mut self) -> impl Iterator<Item = &Command> + Clone {
         self.proposer.queue[..self.len].iter_mut().for_each(Proposal::decode);
-        self.commands_outside_runs()
+        self.commands_outside_groups()
     }
 
-    /// The commands of all writes, except for the runs that are still encoded.
-    pub fn commands_outside_runs(&self) -> impl Iterator<Item = &Command> + Clone {
+    /// The commands of all writes, except for the write groups that are still encoded.
+    pub fn commands_outside_groups(&self) -> impl Iterator<Item = &Command> + Clone {
         self.proposer.queue[..self.len].iter().flat_map(Proposal::commands)
     }
 

@@ -98,7 +98,7 @@ impl EmbeddedConnection {
         let has_users = self.shared().is_some_and(|shared| shared.served.access_changes() > 0);
         let requester = if has_users { Requester::local(Caller::NODE) } else { Requester::ANONYMOUS };
         let origin = Origin { requester, ..Origin::single(self.id, self.sequence) };
-        match WatchRoute::from_event(FromNet::Request { origin, request, if_not_leading, handed_on: Moment::ZERO }) {
+        match WatchRoute::from_event(FromNet::Request { origin, request, if_not_leading, delivered_at: Moment::ZERO }) {
             WatchRoute::Engine(origin, request) => {
                 let shared = self.shared.as_ref()?;
                 let watches = self

@@ -63,7 +63,7 @@ impl TakeoverDirectory {
     pub fn open(path: &Path, wal_dir: Option<&Path>) -> Result<TakeoverDirectory, OpenError> {
         create_directory(path)?;
         check_folders_are_readable(path)?;
-        // Each start renames its marks there.
+        // Each start renames its start files there.
         let member = path.join(MEMBER);
         check_writable(path, &member)?;
         check_writable(path, &member.join(ETCD_LOG).join(LOG_FENCE))?;

@@ -323,8 +323,8 @@ impl ScannedLog {
     /// same term. Without a suspect file, or if the cut is older than the suspect file, the case is settled.
     fn end_uncertain(&self) -> bool {
         let is_cut = |suspect_file: &SuspectFile| self.replay.cut_in >= suspect_file.since.max(1);
-        let marked = |suspect_file: &SuspectFile| suspect_file.end_uncertain || is_cut(suspect_file);
-        self.uncertain.is_some() || self.suspect_file.as_ref().is_some_and(marked)
+        let says_uncertain = |suspect_file: &SuspectFile| suspect_file.end_uncertain || is_cut(suspect_file);
+        self.uncertain.is_some() || self.suspect_file.as_ref().is_some_and(says_uncertain)
     }
 }
 

@@ -243,9 +243,9 @@ impl ScannedLog {
             let end = if sequence == last { end.offset } else { segment.bytes };
             let name = segment.name();
             let all = suspect_file.more.then_some((0, end));
-            let marked = suspect_file.ranges.iter().filter(|range| range.file == name);
-            let marked = marked.map(|range| (range.offset, range.offset.saturating_add(range.bytes)));
-            for (from, to) in all.into_iter().chain(marked) {
+            let recorded = suspect_file.ranges.iter().filter(|range| range.file == name);
+            let recorded = recorded.map(|range| (range.offset, range.offset.saturating_add(range.bytes)));
+            for (from, to) in all.into_iter().chain(recorded) {
                 rewrite(&*segment.file, from, to.min(end))?;
             }
         }
