@@ -219,6 +219,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_truncation_keeps_a_reservation_until_the_remaining_entries_are_applied() {
+        let mut reserved = Reserved::default();
+        reserved.add(LogIndex(3), 1);
+        reserved.add(LogIndex(9), 10);
+        reserved.on_truncated(LogIndex(6));
+        reserved.release(LogIndex(4));
+        assert_eq!(reserved.bytes, 10, "entry 5 may belong to the second reservation");
+        reserved.release(LogIndex(5));
+        assert_eq!(reserved.bytes, 0);
+    }
+
+    #[test]
     fn the_refresh_of_a_lifetime_needs_no_space() {
         let put = Action::put_expiring("k", "v", Lifetime::Ttl(Duration::from_secs(9)));
         let commands = [CommandKind::Transaction(Transaction::new().then(put).into()).into()];

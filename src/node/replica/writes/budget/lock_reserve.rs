@@ -128,6 +128,20 @@ mod tests {
     }
 
     #[test]
+    fn the_keys_of_replaced_entries_leave_their_places_to_other_locks() {
+        let keys = Vec::from_iter((0..LOCK_KEYS_ASSURED).map(|number| Bytes::from(number.to_string())));
+        let (store, other) = (Store::new(), Bytes::from("other"));
+        let mut assured = AssuredLockKeys::default();
+        assert!(assured.try_take(&Vec::from_iter(&keys)));
+        assured.on_proposed(LogIndex(9));
+        assured.on_truncated(LogIndex(6));
+        assured.release(store.view(), LogIndex(4));
+        assert!(!assured.try_take(&[&other]), "entry 5 may put the keys");
+        assured.release(store.view(), LogIndex(5));
+        assert!(assured.try_take(&[&other]));
+    }
+
+    #[test]
     fn only_a_request_that_adds_nothing_but_small_keys_named_after_their_lease_is_a_lock() {
         let is_lock = |commands: &[Command]| lock_keys(commands, Store::new().view()).is_some();
         let lease = Lifetime::Lease(LeaseId(255));
