@@ -1,8 +1,8 @@
 //! Finds in a few steps that a key lies within one of many ranges. It can't tell that for a key that is too like a bound, so
 //! `key_set` has the last word.
 //!
-//! Each key and each bound counts as its *search key*: 64 bits of its head, after the bits that all bounds share. A lesser search key means a
-//! lesser key.
+//! Each key and each bound counts as its *search key*: 64 bits of its head, after the bits that all bounds share.
+//! A lesser search key means a lesser key.
 
 use raftkv_api::KeyRange;
 

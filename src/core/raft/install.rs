@@ -136,7 +136,8 @@ impl Raft {
         !self.has_right_state() && self.install.needed.as_ref().is_some_and(is_unanswered)
     }
 
-    /// Whether this node may lead now, only to replicate its log. If no node has an intact state, that does not help, so the pause doubles each time.
+    /// Whether this node may lead now, only to replicate its log. If no node has an intact state, that does not help, so the pause
+    /// doubles each time.
     pub(super) fn may_lead_without_state(&self) -> bool {
         let least = UNANSWERED_MAX << self.install.terms_without_state.min(PAUSE_DOUBLINGS_MAX);
         self.is_snapshot_overdue() && self.install.needed.as_ref().is_some_and(|needed| needed.unanswered >= least)

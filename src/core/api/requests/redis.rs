@@ -30,8 +30,8 @@ pub enum ScriptForm {
     Single = 0,
     /// The commands are one atomic step, and the answer is that of `EXEC`.
     Transaction = 1,
-    /// Each command is an atomic step of its own. The answer is an `Outcome::WriteGroup` with the results of the first commands, at least one.
-    /// None of the other commands has taken effect.
+    /// Each command is an atomic step of its own. The answer is an `Outcome::WriteGroup` with the results of the first commands,
+    /// at least one. None of the other commands has taken effect.
     Pipeline = 2,
 }
 

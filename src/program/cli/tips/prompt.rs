@@ -12,8 +12,8 @@ use super::{find_command, for_words, is_placeholder, own_command};
 /// A foreign command shows within so many words.
 const WORDS_MAX: usize = 16;
 
-/// The verbs of a foreign command, all of its [`modifiers`] in alphabetical order, and the advice. A line with further modifiers has another
-/// meaning, so it does not match.
+/// The verbs of a foreign command, all of its [`modifiers`] in alphabetical order, and the advice. A line with further modifiers
+/// has another meaning, so it does not match.
 pub(super) const LINE_COMMANDS: &[(&str, &str, &str)] = &[
     ("get", "--count-only --prefix", "use COUNT prefix"),
     ("get", "--keys-only --prefix", "use LIST prefix"),

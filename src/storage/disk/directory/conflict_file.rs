@@ -10,7 +10,7 @@
 //! checksum: 5d1e9a07         (crc32 of all before)
 //! ```
 //!
-//! The name alone counts, so an empty or damaged file still protects the data. The conflict file needs no data format, because older versions
+//! The name alone counts, so an empty or damaged file still protects the data. The file needs no data format, because older versions
 //! ignore it. Such a version may follow the other history, or recover the directory, and leave the file behind. The instance and the
 //! last term show that.
 
