@@ -18,17 +18,21 @@ const FULL_RATE: u32 = 50_000;
 const WRITE_OVERHEAD_BYTES: u64 = 64;
 
 #[derive(Args, Debug)]
-#[command(after_help = "\
+#[command(
+    override_usage = "tools/soak [OPTIONS]",
+    after_help = "\
 Examples:
   tools/soak --minutes 90 --rate 1000 --out results
                                               the nightly run: 18 kills, 30 replaced machines and 18 renewals
   tools/soak --minutes 60 --out results       an hour at full rate
-  tools/soak --minutes 3 --rate 100 --keys 100 --warm-up 1 --kill-every 1 --replace-every-s 30 --renew-every-s 45
+  tools/soak --minutes 3 --rate 100 --keys 100 --out results \\
+    --warm-up 1 --kill-every 1 --replace-every-s 30 --renew-every-s 45
                                               a first look
 
-The results are soak.md, soak.svg, resources.csv and the log of each process. The first two grow with each minute.
-The exit status is 1 if a write or an event is lost, if the nodes have different data, if a client stops working, or if a
-resource keeps growing. A run that is too short to judge the resources says so, and can still end with status 0.")]
+The folder of --out gets soak.md, soak.svg, resources.csv and each process's log. The first two grow with each minute.
+The exit status is 1 if a write or an event is lost, if the nodes have different data, if a client stops working, \
+or if a resource keeps growing. A run that is too short to judge the resources says so, and can still end with status 0."
+)]
 pub struct Arguments {
     #[command(flatten)]
     pub(super) environment: Environment,
