@@ -50,6 +50,7 @@ class Library:
         programs: dict[str, Command] = {
             "Python": [sys.executable, built("writer.py")],
             "Node": ["node", built("writer.mjs")],
+            "PHP": ["php", built("writer.php")],
             "Go": [built("go/writer")],
             "Rust": [built("target/debug/writer")],
         }
@@ -67,11 +68,12 @@ class Library:
             case "Rust":
                 return f'name = "{package}"\nversion = "{self.version}"' in built("Cargo.lock").read_text()
             case _:
-                return f"{package} {self.version}\n" in subprocess.check_output([built("go/writer")], text=True)
+                # Without arguments, the writers in Go and PHP print the versions of their libraries.
+                return f"{package} {self.version}\n" in subprocess.check_output(self.command([])[:-1], text=True)
 
 
 def libraries_of_the_manual() -> list[Library]:
-    section = PAGE.read_text().split("\n## Tested libraries\n")[1].split("\n## ")[0]
+    section = PAGE.read_text().split("\n## Tested libraries\n")[1].split("\n#")[0]
     rows = re.findall(r"^\| (\w+): ([\w-]+) ?([\d.]*) \|.* s \|$", section, re.MULTILINE)
     assert rows and len(rows) == section.count(" s |\n"), "each row with times must begin with LANGUAGE: NAME VERSION"
     return [Library(*row) for row in rows]

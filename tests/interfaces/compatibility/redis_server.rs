@@ -18,7 +18,12 @@ fn each_node_names_the_leader_as_the_master_and_tells_of_the_next_one() {
     redis.expect("SENTINEL get-master-addr-by-name mymaster", &format!("*2 ${}", old_host_and_port.replace(' ', " $")));
     redis.expect("SENTINEL get-master-addr-by-name other", "*-1");
     redis.expect("SENTINEL masters", "*2 *16 $name");
-    redis.expect("SENTINEL replicas mymaster", "*2 ");
+    // Predis reads from a listed replica, and then refuses its ROLE.
+    redis.expect("SENTINEL replicas mymaster", "*0");
+    redis.expect("SENTINEL slaves mymaster", "*0");
+    redis.expect("SENTINEL sentinels mymaster", "*3 ");
+    redis.0.get_mut().write_all(b"SENTINEL master mymaster\r\n").unwrap();
+    assert!(redis.receive().unwrap().flat().ends_with("$num-slaves $0 $num-other-sentinels $2 $quorum $2"));
     listener.expect("SUBSCRIBE +switch-master", "*3 $subscribe");
     redis.expect("PUBLISH +switch-master forged", ":0");
     cluster.kill(old);

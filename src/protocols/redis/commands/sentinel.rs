@@ -2,6 +2,9 @@
 //!
 //! Each answer uses a list of the members that comes from the leader itself. So a request waits during an election, and
 //! no answer names a dead leader.
+//!
+//! The master has no replicas. Every node's `ROLE` is master, so Predis would refuse a listed follower, and fail its read. No event
+//! announces a failed follower, so Lettuce would keep reading from it.
 
 use raftkv_api::{MemberRole, MemberStatus, Outcome};
 use raftkv_interthread::subscribers::LeaderChange;
@@ -79,7 +82,7 @@ pub fn failover_events(change: &LeaderChange) -> Vec<(&'static [u8], String)> {
     names_of(cluster).map(switch).chain(names_of(cluster).map(demotion)).collect()
 }
 
-/// Describes a member as a master, a replica or a sentinel. Clients use only some of these fields, but fail if one is
+/// Describes a member as a master or a sentinel. Clients use only some of these fields, but fail if one is
 /// missing.
 fn instance(name: &str, member: &MemberStatus, flags: &str, more: Vec<(&'static str, String)>) -> RespValue {
     let (host, port) = host_and_port(&member.address);
@@ -97,18 +100,11 @@ pub fn sentinel(
     let Outcome::Members(list) = outcome else { return Err(RespValue::unexpected()) };
     let leader = list.members.iter().find(|member| leader.is_some_and(|leader| leader.id == member.id));
     let leader = leader.ok_or_else(|| RespValue::error("no_leader: the leader is changing; try again"))?;
-    let others = || list.members.iter().filter(|member| member.id != leader.id);
     let (host, port) = host_and_port(&leader.address);
     let master = |name: &str| {
-        let count = others().count();
         let voters = list.members.iter().filter(|member| member.role == MemberRole::Voter).count();
-        let counts = [("num-slaves", count), ("num-other-sentinels", count), ("quorum", voters / 2 + 1)];
+        let counts = [("num-slaves", 0), ("num-other-sentinels", list.members.len() - 1), ("quorum", voters / 2 + 1)];
         instance(name, leader, "master", counts.map(|(field, count)| (field, count.to_string())).into())
-    };
-    let replica = |member: &MemberStatus| {
-        let link =
-            [("master-link-status", "ok"), ("master-host", host), ("master-port", port), ("slave-priority", "100")];
-        instance(&member.address, member, "slave", link.map(|(field, text)| (field, text.to_string())).into())
     };
     let cluster = node.cluster_name();
     let named = arguments.get(1).and_then(|word| names_of(cluster).find(|name| name.as_bytes() == word));
@@ -120,7 +116,7 @@ pub fn sentinel(
         }
         ("get-master-addr-by-name", 2, None) => RespValue::NilArray,
         ("master", 2, Some(name)) => master(name),
-        ("replicas" | "slaves", 2, Some(_)) => RespValue::Array(others().map(replica).collect()),
+        ("replicas" | "slaves", 2, Some(_)) => RespValue::Array(Vec::new()),
         // A real sentinel leaves itself out. But the client may know this node by another address, so the list has this
         // node too.
         ("sentinels", 2, Some(_)) => RespValue::Array(

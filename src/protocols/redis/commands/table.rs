@@ -279,6 +279,7 @@ const UNSUPPORTED: &[(&str, &str)] = &[
     ),
     ("common subsequences", "lcs"),
     ("digests", "digest"),
+    ("TTLs for several keys in one command", "msetex"),
 ];
 
 /// Each command with its group in Redis's help. The most frequent commands come first.
