@@ -84,7 +84,7 @@ fn commands_of_other_stores_get_a_hint() {
         ("EXISTS a", "use GET key"),
         ("PUT 'a b' c", "the key begins with '"),
         ("PUT greeting 'hello world'", "the value keeps its quotes"),
-        ("LIST user*", "LIST user lists all keys that begin with user"),
+        ("LIST user*", "LIST user takes all keys that begin with user"),
     ] {
         terminal.type_in(&format!("{line}\r"));
         terminal.expect(hint);

@@ -1,15 +1,9 @@
 //! Notices a transaction in the layout of `etcdctl txn`. There, empty lines separate the comparisons, the operations for success and
-//! those for failure. raftkv ignores empty lines, and takes the rest of a put's line as its value. Released scripts may rely on both,
-//! so it only warns.
+//! those for failure. raftkv ignores empty lines. Released scripts may rely on that, so it only warns.
 
 const BLOCKS_WARNING: &str = "warning: unlike in etcdctl txn, an empty line begins no other branch, so all these operations belong \
     to one branch; write ELSE before the operations for failure, or remove the empty lines";
 
-const FLAG_WARNING: &str = "warning: unlike in etcdctl txn, a put has no flags, so they become a part of its value; for a lease, \
-    write LEASE id PUT key value";
-
-/// The flags of etcdctl's put.
-const PUT_FLAGS: [&[u8]; 4] = [b"--lease", b"--prev-kv", b"--ignore-value", b"--ignore-lease"];
 /// The beginnings of etcdctl's comparisons.
 const COMPARISONS: [&[u8]; 9] =
     [b"value(", b"val(", b"version(", b"ver(", b"create(", b"c(", b"mod(", b"m(", b"lease("];
@@ -34,7 +28,6 @@ pub struct EtcdctlBlocks {
     has_later_block: bool,
     /// A line shows that the author knows raftkv's layout.
     has_own_layout: bool,
-    has_put_flag: bool,
 }
 
 impl EtcdctlBlocks {
@@ -44,10 +37,7 @@ impl EtcdctlBlocks {
             b"" => self.empty_lines += 1,
             b"TXN" | b"ELSE" => self.has_own_layout = true,
             b"IF" | b"COMMIT" | b"ABORT" => {}
-            verb => {
-                let is_flag =
-                    |word: &[u8]| word.split(|byte| *byte == b'=').next().is_some_and(|name| PUT_FLAGS.contains(&name));
-                self.has_put_flag |= verb == b"PUT" && words.any(is_flag);
+            _ => {
                 let first_block = *self.first_block.get_or_insert(self.empty_lines);
                 self.has_later_block |=
                     self.empty_lines > first_block || self.empty_lines >= EMPTY_LINES_BEFORE_FAILURE;
@@ -55,10 +45,8 @@ impl EtcdctlBlocks {
         }
     }
 
-    /// A warning for each way in which etcdctl would read the lines differently.
-    pub fn warnings(&self) -> impl Iterator<Item = &'static str> {
-        let flag = (self.has_put_flag && !self.has_own_layout).then_some(FLAG_WARNING);
-        self.are_separate().then_some(BLOCKS_WARNING).into_iter().chain(flag)
+    pub fn warning(&self) -> Option<&'static str> {
+        self.are_separate().then_some(BLOCKS_WARNING)
     }
 
     /// Whether etcdctl would not run all operations together.

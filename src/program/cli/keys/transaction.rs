@@ -15,6 +15,7 @@ use crate::arguments::client::ServerArgs;
 use crate::input::lines::{Lines, Next, Wait};
 use crate::input::typed_lines::{Discard, TypedLines};
 use crate::output::{emit, emit_json, print_error};
+use crate::prompt::misplaced::{MisplacedOption, OptionWarnings};
 use raftkv_args::invisible::Invisible;
 
 /// Runs the transaction on standard input: conditions, operations, ELSE, other operations
@@ -69,7 +70,7 @@ fn wrong(message: impl Into<String>) -> Error {
 fn read_input() -> Result<LineCommand, Error> {
     let unreadable = |error: io::Error| wrong(format!("standard input can't be read: {error}"));
     let mut lines = Lines::from_reader(TypedLines::new(io::stdin(), Discard::UntilEnd)).map_err(unreadable)?;
-    let mut text = TransactionText::default();
+    let mut text = TransactionText { is_typed: io::stdin().is_terminal(), ..TransactionText::default() };
     let mut blocks = EtcdctlBlocks::default();
     loop {
         let next = lines.next(Wait::ForLine).map_err(|error| wrong(format!("{error}; nothing was done")))?;
@@ -86,7 +87,9 @@ fn read_input() -> Result<LineCommand, Error> {
             |Error { code, message }| Error::new(code, format!("line {}: {message}; nothing was done", lines.number()));
         taken.map_err(at_line)?;
     }
-    blocks.warnings().for_each(print_error);
+    if let Some(warning) = blocks.warning() {
+        print_error(warning);
+    }
     text.finish()
 }
 
@@ -96,13 +99,21 @@ struct TransactionText {
     /// The text has no line `TXN`, so its end commits it.
     is_bare: bool,
     ended: Option<LineCommand>,
+    /// The text comes from a terminal.
+    is_typed: bool,
+    warnings: OptionWarnings,
 }
 
 impl TransactionText {
-    /// Like [`TransactionText::take`], and names an invisible character or a comparison of etcdctl.
+    /// Like [`TransactionText::take`], and names an invisible character, a misplaced option or a comparison of etcdctl.
     fn take_numbered(&mut self, number: u64, line: &[u8]) -> Result<(), Error> {
         if let Some(advice) = etcdctl_blocks::about_comparison(line) {
             return Err(Error::new(ErrorCode::UnknownCommand, advice));
+        }
+        if !self.is_typed {
+            self.warnings.check(number, line);
+        } else if let Some(option) = MisplacedOption::find(line) {
+            return Err(option.refusal());
         }
         let Some(invisible) = Invisible::in_line(number, line) else { return self.take(line) };
         self.take(line).map_err(|error| invisible.add_to(error))?;

@@ -5,6 +5,7 @@ use raftkv_api::Request;
 use raftkv_auth::secrets::token_digest;
 use raftkv_wire::LineCommand;
 
+use super::misplaced::looks_like_option;
 use raftkv_args::invisible::Invisible;
 
 /// Quotation marks that are ordinary characters in a command: a shell's single quote, and the curly quotes that word
@@ -22,10 +23,9 @@ pub fn hint(line: &str) -> Option<String> {
         let lacks_password = credentials.user.is_empty() && token_digest(credentials.secret.expose()).is_none();
         return lacks_password.then(|| "a single word after LOGIN is a token; write LOGIN name password".to_string());
     }
-    let mut rest = line.trim_start_matches(' ').as_bytes();
+    let mut rest = raftkv_wire::without_modifiers(line.as_bytes())?;
     let mut next_word = || raftkv_wire::take_word(&mut rest).ok().flatten();
     let verb = next_word()?;
-    let verb = if verb.bytes.eq_ignore_ascii_case(b"ANY") { next_word()? } else { verb };
     let key = next_word().filter(|word| !word.quoted)?;
     let key = str::from_utf8(&key.bytes).ok()?;
     let value = str::from_utf8(rest.get(1..).unwrap_or_default()).ok()?;
@@ -35,13 +35,11 @@ pub fn hint(line: &str) -> Option<String> {
             "the key begins with {quote}, which becomes part of the key; to quote it, use double quotes: \"a key\""
         ));
     }
-    if key.strip_prefix("--").is_some_and(|name| name.starts_with(char::is_alphabetic)) {
-        return Some(format!(
-            "{key} is a key here, and no option; HELP shows the words for a line, as in TTL 30s PUT key value"
-        ));
-    }
-    if is_put && value.split([' ', '=']).any(|word| word == "--lease") {
-        return Some("--lease is a part of the value here; write LEASE id PUT key value".to_string());
+    let has_option = value.split_whitespace().skip(1).any(|word| word.starts_with("--") && looks_like_option(word));
+    if is_put && has_option && !value.starts_with('"') {
+        return Some(
+            "the value includes its words with --, because a line has no options; HELP shows its forms".into(),
+        );
     }
     if verb.is("SCAN") && key == "0" {
         return Some("0 is a prefix here, and no cursor; SCAN alone shows all keys".to_string());
@@ -50,15 +48,11 @@ pub fn hint(line: &str) -> Option<String> {
     if let Some(quote) = OTHER_QUOTES.iter().find(|quote| is_put && ends && value.starts_with(**quote)) {
         return Some(format!("the value keeps its quotes ({quote}); leave them out, or use double quotes"));
     }
-    match (command, key.strip_suffix('*')) {
-        (LineCommand::ListAll { .. }, Some("")) => {
-            Some("* is part of a key here; LIST alone lists all keys".to_string())
-        }
-        (LineCommand::ListAll { .. }, Some(prefix)) => {
-            Some(format!("* is part of a key here; LIST {prefix} lists all keys that begin with {prefix}"))
-        }
-        _ => None,
-    }
+    let verb = ["LIST", "SCAN", "COUNT", "WATCH"].into_iter().find(|with_prefix| verb.is(with_prefix))?;
+    Some(match key.strip_suffix('*')? {
+        "" => format!("* is part of a key here; {verb} alone takes all keys"),
+        prefix => format!("* is part of a key here; {verb} {prefix} takes all keys that begin with {prefix}"),
+    })
 }
 
 #[cfg(test)]
@@ -73,18 +67,22 @@ mod tests {
             ("any get 'a'", "double quotes"),
             ("PUT a 'hello world'", "the value keeps its quotes"),
             ("PUT a \u{201c}hello\u{201d}", "the value keeps its quotes"),
-            ("put --ttl 30s a b", "--ttl is a key here"),
-            ("put a b --lease=7", "LEASE id PUT"),
+            ("TTL 30s PUT 'a b' c", "the key begins with '"),
+            ("IF VALUE \"a b\" PUT a 'hello world'", "the value keeps its quotes"),
+            ("put a b --force", "a line has no options"),
+            ("TRACE REVERSE SCAN user:*", "SCAN user: takes"),
             ("scan 0", "no cursor"),
             ("GET a\u{200b}", "U+200B"),
             ("LIST *", "LIST alone"),
-            ("LIST user:*", "LIST user: lists"),
+            ("LIST user:*", "LIST user: takes"),
         ] {
             assert!(hint(line).is_some_and(|hint| hint.contains(says)), "{line}: {:?}", hint(line));
         }
         for line in [
             "",
             "PUT a it's",
+            "PUT a --force",
+            "PUT a \"b --force\"",
             "PUT a 'tis",
             "PUT a '",
             "GET a*",

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `interpreter` | runs the commands |
 //! | `terminal`, `completion`, `hints` | the prompt on a terminal |
+//! | `misplaced` | finds an option that a line would store as its key or in its value |
 //! | `login` | keeps passwords off the screen and out of the history |
 //! | `script`, `secrets` | input that is not a terminal; its messages |
 
@@ -11,6 +12,7 @@ pub(crate) mod completion;
 pub(crate) mod hints;
 pub(crate) mod interpreter;
 pub(crate) mod login;
+pub(crate) mod misplaced;
 pub(crate) mod script;
 pub(crate) mod secrets;
 pub(crate) mod terminal;
@@ -23,10 +25,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::Args;
 use interpreter::{Command, Flow, PromptInterpreter};
+use misplaced::MisplacedOption;
 use raftkv_api as api;
 use raftkv_api::ReadBy;
 use raftkv_args::addresses::Servers;
+use raftkv_base::counted;
 use raftkv_client::{Client, ClientSettings};
+use raftkv_wire::{LineCommand, LineReader};
 use script::OnError;
 use terminal::{Ask, Terminal};
 
@@ -73,7 +78,7 @@ pub struct ClientArgs {
     raw: bool,
 
     /// Stop at the first error, so that no later line takes effect. Each line then waits for the previous answer, so
-    /// 10,000 writes take many seconds instead of less than one. Has no effect at a terminal
+    /// 10,000 writes take many seconds instead of less than one. A block that is pasted at a terminal always stops there
     #[arg(long)]
     stop_on_error: bool,
 }
@@ -189,14 +194,21 @@ fn tell_refusal(refusal: Option<&api::Error>) {
     }
 }
 
-/// Runs each line that was typed or pasted. Ctrl-C skips the lines that are left.
-fn run_lines(interpreter: &mut PromptInterpreter, lines: &str, interrupt: &AtomicBool) -> io::Result<Flow> {
-    for line in lines.lines() {
-        let mut command = Command::read(line.as_bytes(), &mut interpreter.reader);
-        if let Command::Wrong(error) = &mut command {
-            tips::prompt::improve(error, line.as_bytes());
+/// Runs each line that was typed or pasted. An error or Ctrl-C skips the lines that are left, because they may rely on this line.
+fn run_lines(interpreter: &mut PromptInterpreter, block: &str, interrupt: &AtomicBool) -> io::Result<Flow> {
+    let lines: Vec<&str> = block.lines().collect();
+    let last = lines.iter().rposition(|line| !line.trim().is_empty()).unwrap_or(0);
+    for (position, line) in lines.iter().enumerate() {
+        let mut command = read_typed(line, &mut interpreter.reader);
+        // Some terminals don't mark a paste. Its further lines then arrive one by one, and must not run without this condition.
+        if position == last
+            && let Command::Wrong(error) = &mut command
+            && let Some(refusal) = interpreter.reader.refuse_bare_transaction(line.as_bytes())
+        {
+            *error = refusal;
         }
         tell_refusal(interpreter.reader.new_refusal());
+        interpreter.printer.worst = Exit::Done;
         if interpreter.run(command, &mut io::stdout())? == Flow::Leave {
             return Ok(Flow::Leave);
         }
@@ -204,6 +216,31 @@ fn run_lines(interpreter: &mut PromptInterpreter, lines: &str, interrupt: &Atomi
             tell_refusal(interpreter.reader.discard_line());
             break;
         }
+        if interpreter.printer.worst != Exit::Done && position < last {
+            let skipped = counted((last - position) as u64, "later line", "later lines");
+            print_error(&format!(
+                "the pasted block stops at the error in its line {}; skipped {skipped}",
+                position + 1
+            ));
+            break;
+        }
     }
     Ok(Flow::Continue)
+}
+
+/// Reads a line at a terminal, and prints its hint.
+fn read_typed(line: &str, reader: &mut LineReader) -> Command {
+    if let Some(option) = MisplacedOption::find(line.as_bytes()) {
+        // A transaction reports its error at its end.
+        let is_in_transaction = reader.refuse_line(option.refusal()).is_some();
+        return if is_in_transaction { Command::Line(LineCommand::Empty) } else { Command::Wrong(option.refusal()) };
+    }
+    if let Some(hint) = hints::hint(line) {
+        print_error(&hint);
+    }
+    let mut command = Command::read(line.as_bytes(), reader);
+    if let Command::Wrong(error) = &mut command {
+        tips::prompt::improve(error, line.as_bytes());
+    }
+    command
 }

@@ -24,6 +24,7 @@ use raftkv_client::{Error, ScriptWriter};
 use raftkv_wire::{LineCommand, LineForm};
 
 use super::interpreter::{Command, Flow, Listing, Printer, PromptInterpreter};
+use super::misplaced::OptionWarnings;
 use super::secrets::{LineContext, masked_message};
 use crate::Exit;
 use crate::input::lines::{Lines, Next, Wait};
@@ -62,6 +63,7 @@ pub fn run(
         writer: ScriptWriter::default(),
         reads_max: READS_MAX,
         refusal: None,
+        warnings: OptionWarnings::default(),
     };
     loop {
         let wait = if script.group.items.is_empty() { Wait::ForLine } else { Wait::No };
@@ -106,6 +108,7 @@ struct Script<'a> {
     reads_max: usize,
     /// The message about the faulty line of the open transaction, and its masked form.
     refusal: Option<(String, String)>,
+    warnings: OptionWarnings,
 }
 
 /// Consecutive lines that are sent together.
@@ -162,7 +165,7 @@ impl Script<'_> {
                 tips::prompt::improve(error, line);
             }
             Command::Wrong(error) => self.mask_refusal(error),
-            _ => {}
+            _ => self.warnings.check(number, line),
         }
         match (invisible, command) {
             (Some(invisible), Command::Wrong(error)) => Command::Wrong(invisible.add_to(error)),

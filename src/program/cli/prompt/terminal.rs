@@ -11,7 +11,6 @@ use rustyline::history::FileHistory;
 use rustyline::{CompletionType, Config, Editor};
 
 use super::completion::Completion;
-use super::hints::hint;
 use super::login::may_hold_credentials;
 use crate::input::typed_lines::{Discard, TYPED_BYTES_MAX, TruncatedLine, TypeAhead, TypedLines};
 use crate::output::print_error;
@@ -112,9 +111,6 @@ impl Terminal {
         match self.read_line(prompt) {
             Ok(line) => {
                 self.remember(&line);
-                if let Some(hint) = line.lines().find_map(hint) {
-                    print_error(&hint);
-                }
                 Ok(Ask::Line(line))
             }
             Err(ReadlineError::Interrupted) => Ok(Ask::Cleared),

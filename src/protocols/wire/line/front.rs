@@ -9,6 +9,7 @@ use raftkv_api as api;
 use raftkv_api::{Comparison, Error, Expected, Lifetime, ReadBy, WriteId};
 use raftkv_base::Revision;
 
+use super::encoding::without_mark;
 use super::leases::{begins_with_id, take_lease_id, take_time};
 use super::words::{parsed, shown, take_verb};
 use raftkv_api::quoting::{bad_arguments, take_word};
@@ -123,6 +124,12 @@ impl Modifiers {
         ];
         left.iter().find(|(is_left, _)| *is_left).map_or(Ok(()), |(_, message)| Err(bad_arguments(*message)))
     }
+}
+
+/// The line from its verb on. `None`: a word before the verb is faulty.
+pub fn without_modifiers(line: &[u8]) -> Option<&[u8]> {
+    let mut rest = without_mark(line);
+    Modifiers::take(&mut rest).ok().map(|_| rest)
 }
 
 fn parse_id(id: &[u8]) -> Result<WriteId, Error> {

@@ -36,6 +36,7 @@ pub use commands::{HELP, LineCommand, looks_like_http, parse_line, write_put};
 pub use describe::{describe_lease, describe_transaction, describe_unmet};
 pub use encoding::{BYTE_ORDER_MARK, check_returns, looks_wide, too_wide, without_mark};
 pub use foreign::{Alternative, about_hexadecimal_lease, instead_of};
+pub use front::without_modifiers;
 pub use history::{author_text, utc_date, write_version, write_version_change};
 pub use raftkv_api::quoting::{
     Purpose, Quotes, Word, characters, key_text, sentence, take_word, write_key, write_value,

@@ -1,0 +1,97 @@
+//! Lines with an option in the wrong place, and pasted blocks with an error. Neither may write in silence.
+
+use crate::common::commands::{run, succeed, text};
+use crate::common::terminal::Terminal;
+use crate::common::{Processes, RAFTKV, require, temporary_directory};
+
+/// The manual's transaction for `raftkv txn`, which has no line `TXN`.
+const BARE_TRANSACTION: &str = "IF VALUE bob owner\rPUT owner eve\rADD handovers 1\rELSE\rGET owner\r";
+
+fn owned_by_ada() -> Processes {
+    let cluster = Processes::start(1);
+    succeed(&cluster, &["put", "owner", "ada"], "");
+    cluster
+}
+
+fn all_keys(cluster: &Processes) -> String {
+    text(&succeed(cluster, &["export"], "")).to_string()
+}
+
+fn pasted(block: &str) -> String {
+    format!("\x1b[200~{block}\x1b[201~\r")
+}
+
+#[test]
+fn a_terminal_sends_no_line_with_a_misplaced_option() {
+    require!("script");
+    let (cluster, state) = (owned_by_ada(), temporary_directory());
+    let mut terminal = Terminal::open(&cluster, state.path());
+    for (line, right_form) in [
+        ("put owner bob --if-absent", "IF ABSENT PUT key value"),
+        ("put --if-absent owner bob", "IF ABSENT PUT key value"),
+        ("TTL 1h PUT owner bob IF ABSENT", "IF ABSENT PUT key value"),
+        ("TRACE PUT owner bob EX 30", "TTL 30s PUT key value"),
+    ] {
+        terminal.type_in(&format!("{line}\r"));
+        terminal.expect("ERR bad_arguments the line was not sent");
+        terminal.expect(right_form);
+    }
+    terminal.type_in("TXN\rPUT other 1\rPUT owner bob TTL 30s\rCOMMIT\r");
+    terminal.expect("nothing was done, because line 2 after TXN is refused");
+    assert_eq!(all_keys(&cluster), "PUT owner ada\n");
+
+    terminal.type_in("PUT owner \"bob --if-absent\"\r");
+    terminal.expect("OK");
+    terminal.type_in("IF EXISTS PUT owner 'eve'\r");
+    terminal.expect("the value keeps its quotes");
+    terminal.expect("OK");
+
+    let mut terminal = Terminal::run(&format!("{RAFTKV} txn --server {}", cluster.address(1)), state.path());
+    terminal.expect("Ctrl-D");
+    terminal.type_in("PUT owner bob --ttl 30s\n\x04");
+    terminal.expect("TTL 30s PUT key value");
+    assert_eq!(terminal.end(), Some(1));
+    assert_eq!(text(&succeed(&cluster, &["get", "--raw", "owner"], "")), "'eve'");
+}
+
+#[test]
+fn a_script_stores_a_misplaced_option_and_warns_without_its_value() {
+    let cluster = owned_by_ada();
+    for command in ["client", "txn"] {
+        let done = run(&cluster, &[command], format!("GET owner\nPUT owner {command}-secret --if-absent\n"));
+        let warning = text(&done.stderr);
+        assert!(done.status.success() && warning.contains("line 2") && warning.contains("IF ABSENT PUT"), "{done:?}");
+        assert!(!warning.contains("secret"), "{warning}");
+        assert_eq!(all_keys(&cluster), format!("PUT owner {command}-secret --if-absent\n"));
+    }
+    let done = run(&cluster, &["client"], "PUT k v TTL 30s\n".repeat(1000));
+    assert_eq!((text(&done.stdout).lines().count(), text(&done.stderr).lines().count()), (1000, 10));
+}
+
+#[test]
+fn a_pasted_block_stops_at_its_first_error() {
+    require!("script");
+    let (cluster, state) = (owned_by_ada(), temporary_directory());
+    let mut terminal = Terminal::open(&cluster, state.path());
+    terminal.type_in(&pasted(BARE_TRANSACTION));
+    terminal.expect("stops at the error in its line 1; skipped 4 later lines");
+    // An unmet condition is no error. A refusal of the node is one, and so is a spoiled transaction.
+    terminal.type_in(&pasted("IF ABSENT PUT owner bob\nPUT first 1\nADD owner 1\nPUT second 2\n\n"));
+    terminal.expect("stops at the error in its line 3; skipped 1 later line\r");
+    terminal.type_in(&pasted("TXN\nWRONG\nPUT owner eve\nCOMMIT\nPUT third 3"));
+    terminal.expect("stops at the error in its line 4");
+    terminal.expect("raftkv> ");
+    assert_eq!(all_keys(&cluster), "PUT first 1\nPUT owner ada\n");
+}
+
+#[test]
+fn an_unmarked_paste_runs_no_write_without_its_condition() {
+    require!("script");
+    let (cluster, state) = (owned_by_ada(), temporary_directory());
+    let mut terminal = Terminal::open(&cluster, state.path());
+    terminal.type_in(&format!("{BARE_TRANSACTION}ABORT\rPUT after 1\r"));
+    for answer in ["this condition has no TXN before it", "aborted", "OK"] {
+        terminal.expect(answer);
+    }
+    assert_eq!(all_keys(&cluster), "PUT after 1\nPUT owner ada\n");
+}
