@@ -6,6 +6,7 @@ mod data;
 mod health;
 mod latency;
 mod manual;
+mod misread_arguments;
 mod next_step;
 mod output;
 mod past;

@@ -58,13 +58,25 @@ fn words(arguments: &[OsString]) -> Vec<String> {
 
 fn exit_with_help(command: &mut Command, arguments: &[OsString]) -> ! {
     let words = words(arguments);
+    // The help and its exit status 0 would let a script believe that its write is done.
+    if has_h_only_inside_word(&words) {
+        let message = "an argument begins with a dash, and is no option; only a plain -h or --help asks for help\n\n  \
+                       tip: write -- before a key or value that begins with a dash: raftkv put -- KEY VALUE";
+        exit_with(&command.error(ErrorKind::UnknownArgument, message));
+    }
     if !tips::names_host(&words) {
         std::process::exit(help::terminal::print(arguments));
     }
-    // The help and its exit status 0 would let a script believe that its write is done.
     let tips: String = tips::for_words(&words).iter().map(|tip| format!("\n\n  tip: {tip}")).collect();
     let message = format!("-h asks for help, and takes no host; name a node with --server{tips}");
     exit_with(&command.error(ErrorKind::UnknownArgument, message))
+}
+
+/// clap reads a value such as `-hunter2` as a series of short options, and stops at the `h`.
+fn has_h_only_inside_word(words: &[String]) -> bool {
+    let options = || words.iter().take_while(|word| *word != "--");
+    let is_short_with_h = |word: &String| word.starts_with('-') && !word.starts_with("--") && word.contains('h');
+    options().any(is_short_with_h) && !options().any(|word| word == "-h" || word == "--help")
 }
 
 /// Adds the usage and the tips to `error`. `parsed` are the `typed` arguments in the long form, with a node's further options.
@@ -196,8 +208,8 @@ fn tip(command: &Command, error: &Error, arguments: &[OsString]) -> Option<Strin
                     "put quotes around a key that contains spaces; for a range of keys, use '--before END'".to_string(),
                 );
             }
-            let takes_keys = ["put", "get", "list", "add"].contains(&name);
             let asks_for = arguments.get(2).and_then(|name| name.to_str());
+            let takes_keys = ["put", "get", "list", "add"].contains(&name);
             let takes_servers =
                 ["status", "scrub", "snapshot"].contains(&name) || (name == "member" && asks_for == Some("list"));
             match (takes_keys, takes_servers) {
