@@ -18,3 +18,15 @@ fn only_a_plain_option_asks_for_help() {
     }
     assert_eq!(site.succeed("raftkv put -- k -hunter2; raftkv get k"), "OK\n-hunter2\n");
 }
+
+#[test]
+fn a_guessed_subcommand_of_backup_makes_no_backup() {
+    let site = one_node();
+    for word in ["status", "list", "show", "verify", "restore", "help", "Status"] {
+        for further in ["", "--force", "monday.backup"] {
+            site.expect(&format!("raftkv backup {word} {further}"), 2, &format!("use ./{word}"));
+        }
+        assert!(!site.path(word).exists(), "{word}");
+    }
+    site.expect("raftkv backup ./status && raftkv verify status", 0, "intact");
+}

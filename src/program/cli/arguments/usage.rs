@@ -12,6 +12,7 @@ use raftkv_wire::Alternative;
 
 use super::{pasted, similar, variables};
 use crate::Exit;
+use crate::backup;
 use crate::help;
 use crate::help::terminal::is_help;
 use crate::node::config::Sources;
@@ -209,6 +210,9 @@ fn tip(command: &Command, error: &Error, arguments: &[OsString]) -> Option<Strin
                 );
             }
             let asks_for = arguments.get(2).and_then(|name| name.to_str());
+            if name == "backup" {
+                return asks_for.and_then(backup::about_command_word);
+            }
             let takes_keys = ["put", "get", "list", "add"].contains(&name);
             let takes_servers =
                 ["status", "scrub", "snapshot"].contains(&name) || (name == "member" && asks_for == Some("list"));

@@ -24,6 +24,7 @@ pub(crate) mod verify;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{ArgGroup, Args, ValueEnum};
 use raftkv_backup::continuous::CHANGES_BYTES_MIN;
 use raftkv_backup::encryption::Encryption;
@@ -70,6 +71,7 @@ Exit status: 0 the backup is complete and durable, 1 it can't be written, 3 no n
 pub struct BackupArgs {
     /// The new file. `-` writes to standard output
     #[arg(required_unless_present = "service", conflicts_with = "service")]
+    #[arg(value_parser = PathBufValueParser::new().try_map(refuse_command_word))]
     file: Option<PathBuf>,
 
     /// Replace the file if it exists. The old one stays until the new one is complete
@@ -144,6 +146,25 @@ impl BackupArgs {
             (BackupFormat::Etcd, _) => Ok(Encryption::None),
         }
     }
+}
+
+/// A person who guesses a subcommand would write all data to a file with that name, and make the last backup look fresh.
+fn refuse_command_word(file: PathBuf) -> Result<PathBuf, String> {
+    file.to_str().and_then(about_command_word).map_or(Ok(file), Err)
+}
+
+/// The advice for a word that looks like a subcommand.
+pub fn about_command_word(word: &str) -> Option<String> {
+    let word = word.trim();
+    let advice = match word.to_ascii_lowercase().as_str() {
+        "status" => "raftkv status shows the age of the last backup",
+        "list" | "show" => "raftkv verify BACKUP describes a file or a directory of backups",
+        "verify" => "use raftkv verify BACKUP",
+        "restore" => "use raftkv restore BACKUP --data-dir DIR",
+        "help" => "use raftkv help backup",
+        _ => return None,
+    };
+    Some(format!("raftkv backup has no subcommands; {advice}; to write a file with this name, use ./{word}"))
 }
 
 fn interval(text: &str) -> Result<Duration, String> {
