@@ -30,3 +30,30 @@ fn a_guessed_subcommand_of_backup_makes_no_backup() {
     }
     site.expect("raftkv backup ./status && raftkv verify status", 0, "intact");
 }
+
+#[test]
+fn key_and_exact_name_one_key_in_each_command() {
+    let site = one_node();
+    site.succeed("raftkv put first 1; raftkv put app/mode2 b; raftkv put app/mode a");
+    for option in ["--key", "--exact"] {
+        for command in ["watch --from 1 --limit 1", "diff --from 1", "revert --to 1 --dry-run"] {
+            let output = site.expect(&format!("raftkv {command} {option} app/mode"), 0, "app/mode");
+            assert!(!output.contains("mode2"), "{command} {option}: {output}");
+            site.expect(&format!("raftkv {command} {option} --prefix app/mode"), 2, "cannot be used with");
+        }
+    }
+}
+
+#[test]
+fn a_command_whose_argument_is_a_prefix_accepts_the_option_prefix() {
+    let site = one_node();
+    site.succeed("raftkv put first 1; raftkv put other 1; raftkv put app/mode a");
+    for command in ["list", "export", "watch --from 1 --limit 1", "diff --from 1", "revert --to 1 --dry-run"] {
+        let output = site.expect(&format!("raftkv {command} --prefix app/"), 0, "app/mode");
+        assert_eq!(output, site.expect(&format!("raftkv {command} app/"), 0, "app/mode"));
+    }
+    site.succeed("raftkv quota set --prefix app/ --keys 5 && raftkv quota change --prefix app/ --keys 7");
+    site.expect("raftkv quota list", 0, "app/");
+    assert!(!site.succeed("raftkv quota remove --prefix app/ && raftkv quota list").contains("app/"));
+    site.expect("raftkv redis prefix --prefix app/ && raftkv redis prefix", 0, "app/");
+}

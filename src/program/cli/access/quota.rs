@@ -14,7 +14,7 @@ use serde_json::json;
 use super::key_args::bytes_of;
 use super::{another_answer, change, done, fail, query_by, read_for_warning, refused, send_by, show, word_text};
 use crate::Exit;
-use crate::arguments::client::{ServerArgs, number_within};
+use crate::arguments::client::{PrefixFlag, ServerArgs, number_within};
 use crate::arguments::pasted::warn_about_pattern;
 use crate::arguments::units::Unit;
 use crate::output::print_error;
@@ -65,6 +65,8 @@ struct OneQuotaArgs {
     /// The prefix of the stored keys, such as a user's home
     prefix: OsString,
     #[command(flatten)]
+    _prefix_flag: PrefixFlag,
+    #[command(flatten)]
     server: ServerArgs,
 }
 
@@ -94,7 +96,7 @@ pub fn run(args: QuotaArgs) -> Exit {
             set(&target, quota).unwrap_or_else(|error| fail(&target.server, &error))
         }
         QuotaCommand::Change(args) => change_bounds(&args).unwrap_or_else(|error| fail(&args.quota.server, &error)),
-        QuotaCommand::Remove(OneQuotaArgs { prefix, server }) => {
+        QuotaCommand::Remove(OneQuotaArgs { prefix, server, .. }) => {
             change(&server, AccessChange::RemoveQuota { prefix: bytes_of(&prefix) })
         }
         QuotaCommand::List(server) => match quotas(&mut server.client()) {

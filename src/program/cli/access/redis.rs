@@ -12,7 +12,7 @@ use super::key_args::bytes_of;
 use super::user::ends_with_separator;
 use super::{another_answer, change, fail, query, show, word_text};
 use crate::Exit;
-use crate::arguments::client::ServerArgs;
+use crate::arguments::client::{PrefixFlag, ServerArgs};
 use crate::output::print_error;
 
 /// Confines the clients of Redis to a prefix
@@ -35,6 +35,8 @@ enum RedisCommand {
     Prefix {
         /// The new prefix. End it with a separator, such as /
         prefix: Option<OsString>,
+        #[command(flatten)]
+        _prefix_flag: PrefixFlag,
         /// Let the clients see all keys again
         #[arg(long, conflicts_with = "prefix")]
         remove: bool,
@@ -43,7 +45,7 @@ enum RedisCommand {
     },
 }
 
-pub fn run(RedisArgs { command: RedisCommand::Prefix { prefix, remove, server } }: RedisArgs) -> Exit {
+pub fn run(RedisArgs { command: RedisCommand::Prefix { prefix, remove, server, .. } }: RedisArgs) -> Exit {
     if let Some(prefix) = prefix.as_ref().map(bytes_of).or(remove.then(Bytes::new)) {
         if !ends_with_separator(&prefix) && !prefix.is_empty() {
             print_error(

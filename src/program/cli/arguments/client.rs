@@ -20,6 +20,14 @@ use raftkv_args::login::{self, LoginArgs, SecretFile};
 /// The environment variable with the default for `--server`. An empty value counts as unset.
 pub const SERVERS_VARIABLE: &str = "RAFTKV_SERVERS";
 
+/// `raftkv delete` and `raftkv role grant` need `--prefix`. So a command whose argument already is a prefix accepts the option too.
+#[derive(Args, Clone, Copy, Debug)]
+pub struct PrefixFlag {
+    /// Has no effect, because the argument is a prefix
+    #[arg(id = "prefix_flag", long = "prefix", hide = true)]
+    _is_given: bool,
+}
+
 #[derive(Args, Clone, Debug)]
 pub struct ServerArgs {
     #[command(flatten)]

@@ -19,7 +19,7 @@ use super::supervision::series::CommandSeries;
 use super::user_command;
 use super::watch_event::CommandEvent;
 use crate::Exit;
-use crate::arguments::client::{ReadArgs, SERVERS_VARIABLE, ServerArgs, number_within};
+use crate::arguments::client::{PrefixFlag, ReadArgs, SERVERS_VARIABLE, ServerArgs, number_within};
 use crate::input::interrupt::Interrupt;
 use crate::keys::single::{bytes, failed, format};
 use crate::output::{emit_part, print_error, results};
@@ -47,14 +47,13 @@ pub struct WatchArgs {
     /// Only keys that start with this prefix [default: all]
     #[arg(default_value = "", hide_default_value = true, allow_negative_numbers = true)]
     prefix: OsString,
-    /// Watch only the one key that equals PREFIX
-    #[arg(long, conflicts_with = "before")]
+    #[command(flatten)]
+    _prefix_flag: PrefixFlag,
+    /// Watch only the one key that equals PREFIX. --exact means the same
+    #[arg(long, alias = "exact", conflicts_with_all = ["before", "prefix_flag"])]
     key: bool,
-    /// Has no effect. Accepted because raftkv delete has the same option
-    #[arg(long = "prefix", hide = true, conflicts_with_all = ["key", "before"])]
-    _is_prefix: bool,
     /// Watch the keys from PREFIX up to, but without, this key [default: the end of the prefix]
-    #[arg(long, value_name = "END", allow_negative_numbers = true)]
+    #[arg(long, value_name = "END", conflicts_with = "prefix_flag", allow_negative_numbers = true)]
     before: Option<OsString>,
     /// Begin with the changes of this revision [default: the next revision]
     #[arg(long, value_name = "REVISION", value_parser = number_within(0..=u64::MAX / 2), allow_negative_numbers = true)]

@@ -26,7 +26,7 @@ use rustix::fs::{FileType, fstat};
 use serde_json::json;
 
 use crate::access::own;
-use crate::arguments::client::TransferArgs;
+use crate::arguments::client::{PrefixFlag, TransferArgs};
 use crate::backup::file::{Refusal, open_backup};
 use crate::backup::key_args::KeyArgs;
 use crate::failure::{Failure, run_interruptible};
@@ -61,6 +61,9 @@ pub struct ExportArgs {
     /// Only keys that start with this prefix [default: all]
     #[arg(default_value = "", hide_default_value = true)]
     prefix: OsString,
+
+    #[command(flatten)]
+    _prefix_flag: PrefixFlag,
 
     /// Write each key as a line of JSON: {"key": "...", "value": "..."}. Bytes that are not UTF-8 appear as {"hex":
     /// "..."}

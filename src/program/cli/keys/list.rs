@@ -11,7 +11,7 @@ use raftkv_wire::Selection;
 
 use super::single::{bytes, failed, format};
 use super::trace::TraceArgs;
-use crate::arguments::client::{ReadArgs, ServerArgs};
+use crate::arguments::client::{PrefixFlag, ReadArgs, ServerArgs};
 use crate::arguments::pasted::warn_about_pattern;
 use crate::output::{Format, emit_part, print_error, results};
 use crate::{Exit, output};
@@ -45,6 +45,8 @@ pub struct ListArgs {
     /// Only keys that start with this prefix [default: all]
     #[arg(default_value = "", hide_default_value = true)]
     prefix: OsString,
+    #[command(flatten)]
+    _prefix_flag: PrefixFlag,
     /// Only keys that come after this one in the order of the list [default: all]
     #[arg(long, value_name = "KEY", allow_negative_numbers = true)]
     after: Option<OsString>,

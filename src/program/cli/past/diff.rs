@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::comparison::{OldState, StateComparison};
 use super::{Failure, named_keys, run_interruptible};
-use crate::arguments::client::TransferArgs;
+use crate::arguments::client::{PrefixFlag, TransferArgs};
 use crate::backup::key_args::KeyArgs;
 use crate::input::interrupt::Interrupt;
 use crate::output::{emit_part, print_error};
@@ -42,8 +42,11 @@ pub struct DiffArgs {
     /// Only keys that start with this prefix. '' stands for all keys
     prefix: OsString,
 
-    /// Only the one key that equals PREFIX
-    #[arg(long)]
+    #[command(flatten)]
+    _prefix_flag: PrefixFlag,
+
+    /// Only the one key that equals PREFIX. --key means the same
+    #[arg(long, alias = "key", conflicts_with = "prefix_flag")]
     exact: bool,
 
     /// The old moment

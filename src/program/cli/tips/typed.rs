@@ -59,7 +59,8 @@ impl TypedOption {
 
 fn option_of<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
     command.get_arguments().find(|option| {
-        option.get_long().is_some_and(|long| name == format!("--{long}"))
+        let mut long_names = option.get_long().into_iter().chain(option.get_all_aliases().unwrap_or_default());
+        long_names.any(|long| name == format!("--{long}"))
             || option.get_short().is_some_and(|letter| name == format!("-{letter}"))
     })
 }

@@ -19,7 +19,7 @@ use super::plan::{PlanHead, PlanWriter, RevertPlan, RevertStep};
 use super::steps::{BATCH_BYTES_MAX, BATCH_STEPS_MAX, Obstacle, StepSender};
 use super::{Failure, named_keys, run_interruptible};
 use crate::Exit;
-use crate::arguments::client::TransferArgs;
+use crate::arguments::client::{PrefixFlag, TransferArgs};
 use crate::backup::key_args::KeyArgs;
 use crate::input::confirmation;
 use crate::output::print_error;
@@ -53,8 +53,11 @@ pub struct RevertArgs {
     #[arg(required_unless_present = "resume")]
     prefix: Option<OsString>,
 
-    /// Only the one key that equals PREFIX
-    #[arg(long)]
+    #[command(flatten)]
+    _prefix_flag: PrefixFlag,
+
+    /// Only the one key that equals PREFIX. --key means the same
+    #[arg(long, alias = "key", conflicts_with = "prefix_flag")]
     exact: bool,
 
     /// Only bring back the keys that are absent now. A key stays absent if its TTL or lease of that moment has ended
@@ -85,7 +88,7 @@ pub struct RevertArgs {
     plan: Option<PathBuf>,
 
     /// Resume an interrupted revert from its saved plan
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["prefix", "exact", "only_deleted", "to", "from_backup", "dry_run", "plan"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["prefix", "prefix_flag", "exact", "only_deleted", "to", "from_backup", "dry_run", "plan"])]
     resume: Option<PathBuf>,
 
     /// Print one line of JSON for each step, for each skipped key, and for the result
