@@ -1,0 +1,1 @@
+"""Builds and checks the site of the manual. `tools/site` runs this package."""
