@@ -88,4 +88,6 @@ pub const EXAMPLES: &[(&str, &str)] = &[
     ("drill.sh", include_str!("examples/drill.sh")),
     ("tickets.py", include_str!("examples/tickets.py")),
     ("tickets.go", include_str!("examples/tickets.go")),
+    ("service.py", include_str!("examples/service.py")),
+    ("service.mjs", include_str!("examples/service.mjs")),
 ];

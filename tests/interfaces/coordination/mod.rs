@@ -10,6 +10,7 @@ mod recipes;
 mod register_command;
 mod remaining_time;
 mod servers;
+mod service_examples;
 mod supervision;
 mod watch_batches;
 mod watch_sets;
