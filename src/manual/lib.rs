@@ -66,11 +66,12 @@ macro_rules! groups {
 }
 
 groups! {
-    "Start": start how_it_works = "how-it-works" production;
+    "Start": start how_it_works = "how-it-works" sizing production;
     "Program": keys coordination clients redis http;
     "Operate": security backups members upgrades monitoring on_call = "on-call" containers helm;
-    "Instead of etcd": swap kubernetes etcd;
-    "Look up": commands reference limits metrics messages etcd_flags = "etcd-flags" formats changes glossary;
+    "Instead of etcd": swap kubernetes etcd etcd_operations = "etcd-operations";
+    "Look up": commands reference limits metrics messages etcd_flags = "etcd-flags" formats protocols changes
+        older_versions = "older-versions" glossary;
 }
 
 /// All pages, for a look-up by name. The current pages come first. The names of former pages follow, each with the text of the page that

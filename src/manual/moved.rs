@@ -19,7 +19,7 @@ macro_rules! moved {
 
 moved! {
     audit: security "the-audit-log", formats "audit-events-of-one-node", formats "audit-events-of-all-nodes";
-    channels: redis "pubsub-channels", limits "limits-of-channels";
+    channels: redis "pubsub-channels", protocols "limits-of-channels";
     cluster: start "run-a-cluster", members "split-brain", on_call "the-wrong-cluster";
     configuration: commands "configuration";
     data: formats "the-data-directory", on_call "full-disk", backups "never-start-a-node-on-an-old-copy";
@@ -35,14 +35,13 @@ moved! {
     live_page = "live-page": monitoring "the-live-page";
     locks: coordination "locks-and-elections";
     overload: monitoring "overload";
-    programs: clients "the-rust-client", formats "frames";
+    programs: clients "the-rust-client", protocols "frames";
     python: clients "a-program-in-python", clients "run-the-examples-with-tls-and-a-login";
     recovery: on_call "disaster-recovery";
     retries: clients "safe-retries";
-    runbooks: etcd "etcds-runbooks";
-    scripts: redis "lua-scripts", limits "limits-of-scripts";
+    runbooks: etcd_operations "etcds-runbooks";
+    scripts: redis "lua-scripts", protocols "limits-of-scripts";
     service: production "packages-and-systemd";
-    sizing: production "size-the-machines", limits "figures-for-sizing";
     slow: monitoring "slow-requests", messages "causes-of-slow-requests";
     takeover: swap "the-takeover";
     tls: security "tls-and-certificates", etcd_flags "tls-with-the-flags-of-etcd";

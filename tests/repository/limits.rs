@@ -1,4 +1,4 @@
-//! Generates the figures in the tables of the manual's page `limits`.
+//! Generates the figures in the tables of the manual's pages of limits.
 //!
 //! A row names constants in its last column, and gets their values in its second column. All other text of the page is free.
 
@@ -10,7 +10,7 @@ use raftkv::base::limits;
 
 use crate::generated_code::assert_checked_in;
 
-const PAGE: &str = "src/manual/limits.md";
+const PAGES: [&str; 3] = ["src/manual/limits.md", "src/manual/protocols.md", "src/manual/sizing.md"];
 const KIB: u64 = 1024;
 const MIB: u64 = 1024 * KIB;
 const DAY_S: u64 = 24 * 60 * 60;
@@ -125,13 +125,15 @@ fn fill_row(line: &str, figures: &BTreeMap<&str, String>) -> String {
 
 #[test]
 fn the_tables_of_limits_have_the_values_of_the_constants() {
-    let page = std::fs::read_to_string(PAGE).unwrap();
+    let pages = PAGES.map(|path| std::fs::read_to_string(path).unwrap());
     let figures = figures();
     for name in figures.keys() {
-        assert!(page.contains(&format!("`{name}`")), "{PAGE} has no row for {name}");
+        assert!(pages.iter().any(|page| page.contains(&format!("`{name}`"))), "{PAGES:?} have no row for {name}");
     }
-    let filled: String = page.lines().map(|line| fill_row(line, &figures) + "\n").collect();
-    assert_checked_in(PAGE, filled.as_bytes());
+    for (path, page) in PAGES.into_iter().zip(pages) {
+        let filled: String = page.lines().map(|line| fill_row(line, &figures) + "\n").collect();
+        assert_checked_in(path, filled.as_bytes());
+    }
 }
 
 #[test]
@@ -147,13 +149,13 @@ fn the_limits_in_sentences_have_the_values_of_the_constants() {
     for (name, figure) in [
         ("backups", count(limits::RESTORE_REVISION_GAP)),
         ("formats", bytes(limits::SEGMENT_BYTES)),
-        ("limits", bytes(new_node)),
+        ("sizing", bytes(new_node)),
         ("limits", format!("{} %", limits::DATA_MEMORY_PERCENT)),
         ("limits", format!("{} % of the memory", limits::SMALL_DATA_MEMORY_PERCENT)),
         ("limits", format!("minus {}", bytes(limits::MEMORY_RESERVE_BYTES))),
         ("limits", format!("{} % of the data limit", limits::HISTORY_DATA_PERCENT)),
         ("limits", format!("each {} keys", count(limits::EXPIRED_KEYS_MAX as u64))),
-        ("limits", bytes(limits::EXPIRY_OVERHEAD_BYTES as u64)),
+        ("sizing", bytes(limits::EXPIRY_OVERHEAD_BYTES as u64)),
     ] {
         let page = std::fs::read_to_string(format!("src/manual/{name}.md")).unwrap();
         assert!(page.replace('\n', " ").contains(&figure), "{name}.md lacks {figure}");

@@ -169,7 +169,7 @@ fn no_job_copies_the_database_and_own_commands_find_the_data() {
     }
     shell(&member, &format!("{RAFTKV} inspect data | grep -q 'no damage'"));
 
-    shell(&member, &format!("cd data; {}", commands_in("etcd", "member/snap/db")));
+    shell(&member, &format!("cd data; {}", commands_in("etcd-operations", "member/snap/db")));
     assert!(member.data_dir().join("member/snap/db").is_file());
     member.program = "etcd".into();
     assert!(member.flag("--wal-dir=empty").refusal().contains("invalid database"));

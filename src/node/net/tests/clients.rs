@@ -73,7 +73,7 @@ fn a_refusal_by_the_net_thread_names_no_leader() {
         assert_eq!((reply_id, reply.result.err().map(|error| error.code)), (id, code));
         assert_eq!(reply.leader, done.leader.clone().filter(|_| code.is_none()));
     }
-    let page = include_str!("../../../manual/formats.md").split_whitespace().collect::<Vec<_>>().join(" ");
+    let page = include_str!("../../../manual/protocols.md").split_whitespace().collect::<Vec<_>>().join(" ");
     assert!(page.contains("neither a revision nor the leader. These are the refusals of malformed or oversized"));
 }
 

@@ -29,10 +29,13 @@ pub fn resolve(wanted: &str) -> Result<Vec<Section>, String> {
     if anchor.is_empty() {
         return Ok(named);
     }
-    let mut found = with_anchor(anchor);
-    found.retain(|section| named.iter().any(|outer| outer.contains(section)));
+    let (found, elsewhere): (Vec<Section>, Vec<Section>) =
+        with_anchor(anchor).into_iter().partition(|section| named.iter().any(|outer| outer.contains(section)));
+    // The link may come from another version, for example in an alert.
+    if found.is_empty() && elsewhere.len() == 1 {
+        return Ok(elsewhere);
+    }
     if found.is_empty() {
-        // The link may come from another version, for example in an alert.
         print_error(&format!("warning: the page {name} has no section {anchor:?}, so all its sections follow"));
         return Ok(named);
     }
@@ -121,7 +124,13 @@ mod tests {
 
     #[test]
     fn a_link_to_a_missing_section_opens_its_page() {
-        assert_eq!(links("keys#fencing-tokens"), ["keys"]);
-        assert_eq!(links("watches#leases"), ["coordination#watches"]);
+        assert_eq!(links("keys#no-such-section"), ["keys"]);
+        assert_eq!(links("watches#no-such-section"), ["coordination#watches"]);
+    }
+
+    #[test]
+    fn a_released_link_finds_a_section_that_has_moved_to_another_page() {
+        assert_eq!(links("etcd#etcds-runbooks"), ["etcd-operations#etcds-runbooks"]);
+        assert_eq!(links("formats#frames"), ["protocols#frames"]);
     }
 }

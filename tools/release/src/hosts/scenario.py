@@ -22,14 +22,15 @@ from .lab import Lab
 from .manual import Block, blocks_of
 
 # Each shell block of these pages needs a scenario, unless it is exempt.
-COVERED_PAGES = ("production", "on-call", "swap", "containers")
+COVERED_PAGES = ("production", "on-call", "swap", "etcd-operations", "containers")
 NEEDS_NO_HOST = "the commands need no package, and the tests in Rust cover them"
 # The blocks that no scenario runs, each with the reason.
 EXEMPT: dict[Block, str] = {
-    Block("production", "Scaling beyond one cluster: sharding"): NEEDS_NO_HOST,
     Block("on-call", "Find the next step"): NEEDS_NO_HOST,
     Block("on-call", "Force a new cluster from a survivor"): NEEDS_NO_HOST,
     Block("swap", "Undo an unfinished takeover"): "tests/interfaces/swap runs this block",
+    Block("etcd-operations", "Quota and compaction"): NEEDS_NO_HOST,
+    Block("etcd-operations", "k0s"): "tests/interfaces/swap runs this block",
     Block("swap", "Snapshots of etcd"): NEEDS_NO_HOST,
     Block("swap", "Snapshots for etcd"): NEEDS_NO_HOST,
 }

@@ -11,12 +11,12 @@ REHEARSE = Block("swap", MIGRATION, "--rehearse")
 DIVERT = Block("swap", MIGRATION, "dpkg-divert")
 HEALTH = Block("swap", MIGRATION, "endpoint health")
 DROP_IN = Block("swap", "In the place of Debian's etcd")
-COPY_SETTINGS = Block("swap", "Move to raftkv's own service", "ETCD_WAL_DIR")
-MOVE = Block("swap", "Move to raftkv's own service", "systemctl mask")
-PURGE = Block("swap", "Move to raftkv's own service", "apt purge")
+COPY_SETTINGS = Block("etcd-operations", "Move to raftkv's own service", "ETCD_WAL_DIR")
+MOVE = Block("etcd-operations", "Move to raftkv's own service", "systemctl mask")
+PURGE = Block("etcd-operations", "Move to raftkv's own service", "apt purge")
 ROLLBACK = Block("swap", "Rollback: go back to etcd", "snapshot restore")
 ROLLBACK_LOG = Block("swap", "Replace the log in a separate folder")
-UNDO_MOVE = Block("swap", "Rollback after a move")
+UNDO_MOVE = Block("etcd-operations", "Rollback after a move")
 
 ETCD_PATH = "/usr/bin/etcd"
 RAFTKV_PATH = "/usr/bin/raftkv"
