@@ -1,6 +1,6 @@
 //! Generates the figures in the tables of the manual's pages of limits.
 //!
-//! A row names constants in its last column, and gets their values in its second column. All other text of the page is free.
+//! A cell that ends with a comment such as `<!--KEY_BYTES_MAX-->` gets that constant's value. All other text of the pages is free.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -112,15 +112,11 @@ fn figures() -> BTreeMap<&'static str, String> {
 
 /// Returns other lines unchanged.
 fn fill_row(line: &str, figures: &BTreeMap<&str, String>) -> String {
-    let mut cells: Vec<&str> = line.trim_matches('|').split('|').map(str::trim).collect();
-    let Some(constants) = cells.last().filter(|last| line.starts_with('|') && last.starts_with('`')) else {
-        return line.to_string();
-    };
-    let figure_of = |name| figures.get(name).unwrap_or_else(|| panic!("add {name} to {}", file!())).as_str();
-    let values: Vec<&str> = constants.split('`').skip(1).step_by(2).map(figure_of).collect();
-    let limit = values.join("; ");
-    cells[1] = &limit;
-    format!("| {} |", cells.join(" | "))
+    let Some((before_comment, comment)) = line.split_once("<!--") else { return line.to_string() };
+    let (earlier_cells, _) = before_comment.rsplit_once('|').expect("the comment is in a cell");
+    let (name, _) = comment.split_once("-->").expect("the comment ends");
+    let figure = figures.get(name).unwrap_or_else(|| panic!("add {name} to {}", file!()));
+    format!("{earlier_cells}| {figure}<!--{comment}")
 }
 
 #[test]
@@ -128,7 +124,7 @@ fn the_tables_of_limits_have_the_values_of_the_constants() {
     let pages = PAGES.map(|path| std::fs::read_to_string(path).unwrap());
     let figures = figures();
     for name in figures.keys() {
-        assert!(pages.iter().any(|page| page.contains(&format!("`{name}`"))), "{PAGES:?} have no row for {name}");
+        assert!(pages.iter().any(|page| page.contains(&format!("<!--{name}-->"))), "{PAGES:?} have no row for {name}");
     }
     for (path, page) in PAGES.into_iter().zip(pages) {
         let filled: String = page.lines().map(|line| fill_row(line, &figures) + "\n").collect();
@@ -138,8 +134,8 @@ fn the_tables_of_limits_have_the_values_of_the_constants() {
 
 #[test]
 fn a_row_keeps_its_words_and_gets_its_figures() {
-    let filled = fill_row("| any words | 1 | others | `KEY_BYTES_MAX`, `TTL_MIN` |", &figures());
-    assert_eq!(filled, "| any words | 4 KiB; 100 ms | others | `KEY_BYTES_MAX`, `TTL_MIN` |");
+    let filled = fill_row("| any words | 1<!--KEY_BYTES_MAX--> | others |", &figures());
+    assert_eq!(filled, "| any words | 4 KiB<!--KEY_BYTES_MAX--> | others |");
 }
 
 #[test]

@@ -23,6 +23,7 @@ pub fn lay_out(excerpt: &Excerpt, width: usize) -> String {
         match event {
             Event::Start(tag) => layout.start(tag),
             Event::End(tag) => layout.end(tag),
+            Event::InlineHtml(text) if text.starts_with("<!--") => {}
             Event::Text(text) | Event::InlineHtml(text) => layout.push(&text),
             Event::Code(code) => layout.push(&format!("`{code}`")),
             Event::SoftBreak | Event::HardBreak => layout.push(" "),
