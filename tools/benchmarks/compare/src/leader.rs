@@ -49,8 +49,8 @@ struct TimedWrite {
 /// The effect of one change of the leader on the clients.
 #[derive(Default)]
 struct Noticed {
-    /// From the change to the first acknowledgement of a write that was sent after it.
-    until_next_ms: Option<f64>,
+    /// Whether a write that was sent after the change has been acknowledged.
+    has_recovered: bool,
     longest_ms: f64,
     failed: u32,
 }
@@ -70,7 +70,7 @@ pub fn run(arguments: &Arguments) -> io::Result<()> {
         setup.turns.measure("leader", &mut changes, |(_, change), _| change_leader(&mut cluster, *change, &answers));
     ends.store(true, Ordering::Relaxed);
     let rows = changes.iter().zip(rounds?).map(|((name, _), noticed)| format!("{name} | {}", cells(&noticed)));
-    let header = "raftkv under load | until the next acknowledged write, ms | longest wait, ms | failed writes";
+    let header = "raftkv under load | longest wait, ms | failed writes";
     setup.report(&table(header, &Vec::from_iter(rows)))
 }
 
@@ -101,10 +101,9 @@ fn change_leader(cluster: &mut Running, change: Change, answers: &Receiver<Timed
 }
 
 fn cells(noticed: &[Noticed]) -> String {
-    let until_next = cell_of(noticed.iter().map(|one| one.until_next_ms.unwrap_or(f64::INFINITY)));
-    let longest = cell_of(noticed.iter().map(|one| one.longest_ms));
+    let longest = cell_of(noticed.iter().map(|one| if one.has_recovered { one.longest_ms } else { f64::INFINITY }));
     let failed: u32 = noticed.iter().map(|one| one.failed).sum();
-    format!("{until_next} | {longest} | {failed}")
+    format!("{longest} | {failed}")
 }
 
 /// Collects the answers in the time after `begun`. Those of a killed node don't count. Its clients, and the writes that it had
@@ -113,7 +112,7 @@ fn notice(answers: &Receiver<TimedWrite>, begun: Instant, killed: Option<usize>)
     let mut noticed = Noticed::default();
     let changed = Instant::now();
     loop {
-        let until = begun + if noticed.until_next_ms.is_some() { WINDOW } else { TIMEOUT };
+        let until = begun + if noticed.has_recovered { WINDOW } else { TIMEOUT };
         let answer = match answers.recv_timeout(until.saturating_duration_since(Instant::now())) {
             Ok(answer) => answer,
             Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => return noticed,
@@ -124,10 +123,7 @@ fn notice(answers: &Receiver<TimedWrite>, begun: Instant, killed: Option<usize>)
         let ms = |time: Duration| time.as_secs_f64() * 1000.0;
         noticed.longest_ms = noticed.longest_ms.max(ms(answer.answered_at - answer.sent_at));
         match answer.result {
-            Some(Ok(())) if answer.sent_at >= changed && noticed.until_next_ms.is_none() => {
-                noticed.until_next_ms = Some(ms(answer.answered_at - begun));
-            }
-            Some(Ok(())) => {}
+            Some(Ok(())) => noticed.has_recovered |= answer.sent_at >= changed,
             Some(Err(ErrorCode::OutcomeUnknown)) if killed.is_some() => {}
             Some(Err(_)) | None => noticed.failed += 1,
         }
