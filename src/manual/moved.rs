@@ -29,7 +29,7 @@ moved! {
     export: keys "export-and-import";
     go: clients "a-program-in-go", clients "run-the-examples-with-tls-and-a-login";
     history: keys "ranges-and-the-history";
-    installing: start "install";
+    installing: start "install", start "packages";
     leader: members "leader-changes-and-failover";
     lines: http "the-line-protocol", messages "error-codes";
     live_page = "live-page": monitoring "the-live-page";

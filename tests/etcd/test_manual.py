@@ -109,7 +109,8 @@ def test_the_program_outlasts_the_failure_of_the_leader(
     example.check_output(raftkv)
 
 
-def test_the_program_works_with_tls_and_a_login(example: Example, stores: Stores) -> None:
+@pytest.mark.parametrize("login", ["certificate", "token"])
+def test_the_program_works_with_tls_and_a_login(example: Example, stores: Stores, login: str) -> None:
     store = stores.tested(transport=Transport.TLS)
     site = store.site
     (site.folder / "certs").symlink_to(store.certificates_folder)
@@ -122,6 +123,12 @@ def test_the_program_works_with_tls_and_a_login(example: Example, stores: Stores
     site.run([store.raftkv, "certs", "add-user", "certs", "root"])
     as_root("raftkv user add root --role root --no-password; raftkv auth enable")
     section = Section("Run the examples with TLS and a login")
-    as_root(section.block("sh", "user add"))
-    example.check_output(store, setup=section.block("sh", "export"))
+    # The page production has these commands.
+    site.run([store.raftkv, "certs", "add-user", "certs", "shop"])
+    as_root("raftkv user add shop --home shop/ --role home --role scripts --no-password")
+    setup = section.block("sh", "export")
+    if login == "token":
+        token = as_root("raftkv user token add shop tickets").strip()
+        setup = f"export RAFTKV_CERTS=certs/client RAFTKV_USER=shop RAFTKV_PASSWORD={token}"
+    example.check_output(store, setup=setup)
     assert as_root("raftkv get shop/tickets/stock") == "9\n"

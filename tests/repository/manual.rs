@@ -66,3 +66,12 @@ fn a_program_finds_a_page_by_its_former_name() {
     assert_eq!(text_of("tls"), text_of("security"));
     assert_eq!(text_of("live-page"), text_of("monitoring"));
 }
+
+#[test]
+fn each_alert_has_a_row_on_the_page_on_call() {
+    let rules = include_str!("../../tools/monitoring/alerts.yml").lines();
+    let alerts = Vec::from_iter(rules.filter_map(|line| line.trim().strip_prefix("- alert: ")));
+    let rows = rows(include_str!("../../src/manual/on-call.md"), "From symptom to procedure");
+    let listed = rows.iter().map(|row| row[0].trim_matches('`')).filter(|cell| cell.starts_with("Raftkv"));
+    assert_eq!(Vec::from_iter(listed), alerts);
+}

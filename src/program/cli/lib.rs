@@ -107,7 +107,7 @@ pub static VERSION: LazyLock<String> = LazyLock::new(|| {
 Examples:
   raftkv demo                                      three nodes on this machine, and a prompt
   raftkv node --id 1 --listen 127.0.0.1:5001       a cluster of one node
-  raftkv 1 5001 2:localhost:5002 3:localhost:5003  node 1 of three in the short form, with its data in ./data/node1
+  raftkv node --id 1 --peer 2=localhost:5002 --peer 3=localhost:5003  node 1 of three, with its data in ./data/node1
   raftkv put greeting 'hello world' && raftkv get greeting
   printf 'PUT a 1\\nGET a\\nQUIT\\n' | nc 127.0.0.1 5001    every node answers commands in plain text
   redis-cli -p 5001 INCR visits                    the clients of Redis and etcd work too

@@ -5,16 +5,14 @@ from ..lab import Lab
 from ..manual import Block, split_after
 from ..scenario import scenario
 
-INSTALL = Block("production", "Install", "apt install")
-FIRST_WRITE = Block("production", "Install", "raftkv put")
-INSTALL_ARCHIVE = Block("production", "Install", "systemd-sysusers")
+INSTALL_ARCHIVE = Block("production", "Install the archive")
 SHOW_ERRORS = Block("production", "systemd")
 OTHER_DISK = Block("production", "Data on another disk")
 RESTORE_AS_ROOT = Block("commands", "Root and the data directory")
 ROLLING_RESTART = Block("members", "Rolling restart")
 
 CONFIG = "/etc/raftkv/raftkv.toml"
-EDITOR = f"editor {CONFIG}"
+START = f"runuser -u raftkv -- raftkv config check --config {CONFIG}\nsystemctl enable --now raftkv\n"
 PEERS = 'peer = ["1=one:5001", "2=two:5001", "3=three:5001"]'
 
 # The same package with a lower version stands in for an earlier release. Up to 0.3.4, the configuration was a conffile.
@@ -32,7 +30,7 @@ def append_to(file: str, *lines: str) -> str:
     return "\n".join([f"cat >>{file} <<'END'", *lines, "END", ""])
 
 
-@scenario(INSTALL, FIRST_WRITE, ROLLING_RESTART)
+@scenario(ROLLING_RESTART)
 def deb(lab: Lab) -> None:
     """three nodes from the .deb: install, upgrade, kill, reboot, remove and purge"""
     nodes = lab.boot("one", "two", "three")
@@ -40,13 +38,12 @@ def deb(lab: Lab) -> None:
     for number, node in enumerate(nodes, 1):
         node.run(MAKE_EARLIER_DEB)
         edit = append_to(CONFIG, f"id = {number}", 'listen = "0.0.0.0:5001"', PEERS)
-        install, start = split_after(lab.read(INSTALL, {EDITOR: edit}), "apt install")
-        node.run(f"cd earlier\n{install}")
+        node.run("apt install ./earlier/raftkv_*.deb")
         node.fails("systemctl is-active raftkv", prints="inactive")
-        node.run(start)
+        node.run(edit + START)
         node.expect(f"ps -o user= -p {node.unit_property('raftkv', 'MainPID')}", "raftkv")
     one.eventually("raftkv status --wait")
-    one.replay(lab.read(FIRST_WRITE))
+    one.expect("raftkv put greeting hello", "OK")
 
     upgrade(lab, nodes)
 
@@ -89,15 +86,15 @@ def remove_and_purge(node: Host) -> None:
     node.run(f"cat {CONFIG}", prints='lease-reads = "off"')
 
 
-@scenario(INSTALL, INSTALL_ARCHIVE, FIRST_WRITE, RESTORE_AS_ROOT)
+@scenario(INSTALL_ARCHIVE, RESTORE_AS_ROOT)
 def archive(lab: Lab) -> None:
     """one node from the archive: install, upgrade, a restore by root, reboot, and the unit with etcd's settings"""
     (node,) = lab.boot("one")
     node.run("tar --extract --strip-components=1 --file raftkv-*.tar.gz")
     copy = lab.read(INSTALL_ARCHIVE)
-    node.run(lab.read(INSTALL, {"apt install ./raftkv_*.deb\n": copy, EDITOR: append_to(CONFIG, "id = 1")}))
+    node.run(copy + append_to(CONFIG, "id = 1") + START)
     node.eventually("raftkv status --wait")
-    node.replay(lab.read(FIRST_WRITE))
+    node.expect("raftkv put greeting hello", "OK")
 
     pid = node.unit_property("raftkv", "MainPID")
     node.run(split_after(copy, "systemd-sysusers")[0])
