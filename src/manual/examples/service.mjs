@@ -12,7 +12,7 @@ const LOCK_PREFIX = "lock/report/"; // `raftkv lock report` uses the same keys.
 const TTL_MS = 10_000;
 // A frozen node keeps its connections open, so only a timeout reveals it. An idle watch gets an event every 10 s.
 const CALL_TIMEOUT_MS = 2_000;
-const WATCH_TIMEOUT_MS = 15_000;
+const WATCH_TIMEOUT_MS = 25_000;
 
 const [address, ...nodes] = process.argv.slice(2);
 // The paths of leases accept no password, so the secret must be a token.
@@ -228,6 +228,12 @@ async function work(stillHeld, fencing) {
   return answer.committed;
 }
 
+/** A key whose lease does not exist, for example after an import, would block the lock's queue for ever. @param {string} key */
+async function removeIfOrphaned(key) {
+  const lease = await call("/v3/lease/timetolive", { ID: key.slice(LOCK_PREFIX.length) });
+  if (lease.TTL === "-1") await call("/v1/txn", transaction([], { delete: key }));
+}
+
 /** Each candidate has a key in the lock's queue. The oldest key holds the lock. @param {Lease} lease */
 async function workIfFirst(lease) {
   const ownKey = LOCK_PREFIX + lease.id;
@@ -238,7 +244,11 @@ async function workIfFirst(lease) {
     return;
   }
   const [first] = queue.sort((one, other) => one.create_revision - other.create_revision);
-  if (first.key !== ownKey || !lease.isCertain()) return;
+  if (first.key !== ownKey) {
+    await removeIfOrphaned(first.key);
+    return;
+  }
+  if (!lease.isCertain()) return;
   console.log(`working with fencing number ${revision}`);
   const stillHeld = { key: ownKey, created: first.create_revision };
   while (lease.isCertain() && !stopping.signal.aborted) {

@@ -22,7 +22,7 @@ LOCK_PREFIX = "lock/report/"  # `raftkv lock report` uses the same keys.
 TTL_S = 10
 # A frozen node keeps its connections open, so only a timeout reveals it. An idle watch gets an event every 10 s.
 CALL_TIMEOUT_S = 2
-WATCH_TIMEOUT_S = 15
+WATCH_TIMEOUT_S = 25
 
 
 class RequestError(Exception):
@@ -193,6 +193,12 @@ def work(client: Client, address: str, still_held: object, fencing: int) -> bool
     return bool(client.call("/v1/txn", {"if": [still_held], "then": [write]})["committed"])
 
 
+def remove_if_orphaned(client: Client, key: str) -> None:
+    """A key whose lease does not exist, for example after an import, would block the lock's queue for ever."""
+    if client.call("/v3/lease/timetolive", {"ID": key.removeprefix(LOCK_PREFIX)}).get("TTL") == "-1":
+        client.call("/v1/txn", {"then": [{"delete": key}]})
+
+
 def work_if_first(client: Client, lease: Lease, address: str) -> None:
     """Each candidate has a key in the lock's queue. The oldest key holds the lock."""
     key = LOCK_PREFIX + lease.id
@@ -202,7 +208,10 @@ def work_if_first(client: Client, lease: Lease, address: str) -> None:
         log("waiting for the lock")
         return
     first = min(queue, key=lambda pair: pair["create_revision"])
-    if first["key"] != key or not lease.is_certain():
+    if first["key"] != key:
+        remove_if_orphaned(client, first["key"])
+        return
+    if not lease.is_certain():
         return
     log(f"working with fencing number {revision}")
     still_held = {"key": key, "created": first["create_revision"]}

@@ -117,6 +117,8 @@ fn outlasts_a_frozen_leader(program: &str) {
 
 fn hands_the_lock_over(program: &str) {
     let site = Site::prepare(1).start(&[]);
+    // An import leaves such a key, whose lease does not exist.
+    site.succeed("raftkv put lock/report/4711 imported");
     let mut one = Service::start(&site, program, "one");
     let first_fencing = one.await_work(&site);
     let mut two = Service::start(&site, program, "two");
