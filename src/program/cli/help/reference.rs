@@ -11,15 +11,17 @@ use super::groups::{GROUPS, summary};
 use super::notes::{self, Block};
 use crate::Arguments;
 
+/// An option of so many commands is common: a section names it only if its command lacks it.
+const COMMON_COMMANDS_MIN: usize = 20;
 /// An option that so many commands share is explained only once.
-const SHARING_COMMANDS_MIN: usize = 20;
+const SHARING_COMMANDS_MIN: usize = 4;
 const COMMENT_WIDTH: usize = 100;
 
 const INTRODUCTION: &str = "\
 # Reference of all commands and node options
 
 This page lists every command with its options and examples. [`raftkv node`](#raftkv-node) has the options of a node.
-`raftkv help COMMAND` prints the same text for one command.
+`raftkv help COMMAND` prints all options of one command.
 
 Other pages explain [addresses and units](commands.md), [exit statuses](messages.md#exit-statuses-exit-codes), the node's
 [configuration file and variables](commands.md#configuration), and [etcd's flags](etcd-flags.md).
@@ -35,9 +37,16 @@ struct Entry {
     group: Option<String>,
 }
 
+impl Entry {
+    fn name(&self) -> &str {
+        self.syntax.split(' ').find(|word| word.starts_with("--")).unwrap_or(&self.syntax)
+    }
+}
+
 /// The entries that the page explains in one place, and that other sections only refer to.
 struct SharedEntries {
     of_clients: Vec<Entry>,
+    of_some: Vec<Entry>,
     of_node: Vec<Entry>,
 }
 
@@ -45,44 +54,63 @@ struct SharedEntries {
 pub fn reference_page() -> String {
     let mut program = Arguments::command().disable_help_subcommand(true);
     program.build();
-    let shared = SharedEntries {
-        of_clients: common_entries(&program),
-        of_node: entries(program.find_subcommand("node").expect("the program has this command")),
-    };
+    let of_clients = options_of_at_least(COMMON_COMMANDS_MIN, &program);
+    let mut of_some = options_of_at_least(SHARING_COMMANDS_MIN, &program);
+    of_some.retain(|entry| !of_clients.contains(entry));
+    let of_node = entries(program.find_subcommand("node").expect("the program has this command"));
+    let shared = SharedEntries { of_clients, of_some, of_node };
     let mut page = INTRODUCTION.to_string() + &index(&program);
-    page += "\n## Common options\n\nMost commands that ask a cluster take these options.\n";
+    page += &format!("\n## Common options\n\n{}\n", about_common_options(&program));
     page += &list(&shared.of_clients);
-    let names = GROUPS.iter().flat_map(|(_, names)| *names);
-    for command in names.filter_map(|name| program.find_subcommand(name)).flat_map(all_commands) {
+    page += "\n## Shared options\n\nSeveral commands take these options, and name them in their sections.\n";
+    page += &list(&shared.of_some);
+    let listed = GROUPS.iter().flat_map(|(_, names)| *names);
+    for command in listed.filter_map(|name| program.find_subcommand(name)).flat_map(all_commands) {
         page += &section(command, &shared);
     }
     page
 }
 
 fn index(program: &Command) -> String {
-    let mut table = "\n| task | command | purpose |\n|---|---|---|\n".to_string();
+    let mut table = "\n| task | commands |\n|---|---|\n".to_string();
     for (title, names) in GROUPS {
-        for (row, command) in names.iter().filter_map(|name| program.find_subcommand(name)).enumerate() {
-            let task = if row == 0 { title } else { "" };
-            let name = command.get_name();
-            table += &format!("| {task} | [`{name}`](#raftkv-{name}) | {} |\n", markdown(&summary(command)));
-        }
+        let links = Vec::from_iter(names.iter().filter(|name| program.find_subcommand(name).is_some()).map(link));
+        table += &format!("| {title} | {} |\n", links.join(", "));
     }
     table
 }
 
-fn common_entries(program: &Command) -> Vec<Entry> {
-    let all: Vec<Entry> = all_commands(program).into_iter().flat_map(entries).collect();
+fn link(name: &&str) -> String {
+    format!("[`{name}`](#raftkv-{name})")
+}
+
+fn asks_cluster(command: &Command) -> bool {
+    command.get_arguments().any(|option| option.get_long() == Some("server"))
+}
+
+fn about_common_options(program: &Command) -> String {
+    let commands = program.get_subcommands().filter(|command| !all_commands(command).into_iter().any(asks_cluster));
+    let exceptions = Vec::from_iter(commands.map(Command::get_name)).join("`, `");
+    format!("All commands take these options, except `{exceptions}`.")
+}
+
+fn options_of_at_least(commands_min: usize, program: &Command) -> Vec<Entry> {
+    let all = all_commands(program).into_iter().flat_map(entries);
     let mut counts = BTreeMap::new();
-    let mut common = Vec::new();
-    for entry in &all {
-        let count = counts.entry(entry).or_insert(0);
+    let mut options = Vec::new();
+    for entry in all.filter(|entry| entry.syntax.starts_with('-')) {
+        let count = counts.entry(entry.clone()).or_insert(0);
         *count += 1;
-        if *count == SHARING_COMMANDS_MIN {
-            common.push(entry.clone());
+        if *count == commands_min {
+            options.push(entry);
         }
     }
-    common
+    options
+}
+
+/// As in `` `--ttl`, `--lease` ``.
+fn names<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> String {
+    Vec::from_iter(entries.into_iter().map(|entry| format!("`{}`", entry.name()))).join(", ")
 }
 
 fn section(command: &Command, shared: &SharedEntries) -> String {
@@ -90,16 +118,24 @@ fn section(command: &Command, shared: &SharedEntries) -> String {
     let usage = command.clone().render_usage().to_string();
     let usage = usage.trim_start_matches("Usage: ");
     let mut text = format!("\n## {name}\n\n{}.\n\n```text\n{usage}\n```\n", markdown(&summary(command)));
-    let (common, mut own): (Vec<Entry>, Vec<Entry>) =
-        entries(command).into_iter().partition(|entry| shared.of_clients.contains(entry));
+    let mut own = entries(command);
+    let is_taken = |common: &&Entry| own.iter().any(|entry| entry.name() == common.name());
+    let lacking = names(shared.of_clients.iter().filter(|common| asks_cluster(command) && !is_taken(common)));
+    let of_some = names(own.iter().filter(|entry| shared.of_some.contains(entry)));
+    own.retain(|entry| !shared.of_some.contains(entry));
+    if asks_cluster(command) {
+        own.retain(|entry| !shared.of_clients.contains(entry));
+    }
     if command.get_name() != "node" && shared.of_node.iter().all(|entry| own.contains(entry)) {
         own.retain(|entry| !shared.of_node.contains(entry));
         text += "\nThe command takes all options of [`raftkv node`](#raftkv-node).\n";
     }
     text += &list(&own);
-    if !common.is_empty() {
-        let names: Vec<&str> = common.iter().filter_map(|entry| entry.syntax.split(' ').next()).collect();
-        text += &format!("\n[Common options](#common-options): `{}`.\n", names.join("`, `"));
+    if !of_some.is_empty() {
+        text += &format!("\n[Shared options](#shared-options): {of_some}.\n");
+    }
+    if !lacking.is_empty() {
+        text += &format!("\nThe command lacks {lacking}.\n");
     }
     text.extend(notes::for_command(command).iter().map(block_markdown));
     text
