@@ -66,7 +66,7 @@ macro_rules! groups {
 }
 
 groups! {
-    "Start": start how_it_works = "how-it-works" sizing production;
+    "Start": start quick_reference = "quick-reference" questions how_it_works = "how-it-works" sizing production;
     "Program": keys coordination clients redis http;
     "Operate": security backups members upgrades monitoring on_call = "on-call" containers helm;
     "Instead of etcd": swap kubernetes etcd etcd_operations = "etcd-operations";

@@ -11,6 +11,7 @@ mod next_step;
 mod output;
 mod past;
 mod prompt;
+mod quick_reference;
 mod slow;
 mod status;
 mod support;

@@ -127,6 +127,12 @@ mod tests {
             ("quota", &["security"]),
             ("undelete", &["backups"]),
             ("full disk", &["on-call"]),
+            ("datacenter", &["questions"]),
+            ("multi region", &["questions"]),
+            ("S3", &["questions"]),
+            ("encryption at rest", &["questions"]),
+            ("single node", &["questions"]),
+            ("ports", &["questions"]),
         ] {
             let page = search(term)[0].page;
             assert!(pages.contains(&page), "{term}: {page}");
