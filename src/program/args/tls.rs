@@ -13,7 +13,7 @@ pub const CERTS_VARIABLE: &str = "RAFTKV_CERTS";
 
 #[derive(Args, Clone, Debug)]
 pub struct NodeTlsArgs {
-    /// This node's folder from raftkv certs, or a Kubernetes Secret. The node then accepts only TLS, and follows changes of the files [default: no TLS]
+    /// This node's directory from raftkv certs, or a Kubernetes Secret. The node then accepts only TLS, and follows changes of the files [default: no TLS]
     #[arg(long, value_name = "DIR")]
     certs: Option<PathBuf>,
 
@@ -119,7 +119,7 @@ fn client_files(folder: &Path) -> Result<TlsFiles, String> {
 
 #[derive(Args, Clone, Debug)]
 pub struct ClientTlsArgs {
-    /// Use TLS with this folder from raftkv certs. It holds cert.pem, key.pem and ca.pem, or tls.crt, tls.key and ca.crt. For --tls-mode login, ca.pem is enough [default: no TLS]
+    /// Use TLS with this directory from raftkv certs. It holds cert.pem, key.pem and ca.pem, or tls.crt, tls.key and ca.crt. For --tls-mode login, ca.pem is enough [default: no TLS]
     #[arg(long, value_name = "DIR", env = CERTS_VARIABLE, hide_env_values = true, value_parser = FolderParser)]
     certs: Option<ClientFolder>,
 }

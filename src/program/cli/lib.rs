@@ -175,7 +175,7 @@ enum Command {
     /// Writes a man page for each command
     #[command(after_help = "Example:\n  raftkv man-pages ~/.local/share/man/man1")]
     ManPages {
-        /// The folder for the pages
+        /// The directory for the pages
         dir: PathBuf,
     },
 }

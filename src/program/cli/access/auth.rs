@@ -13,7 +13,7 @@ use crate::arguments::client::ServerArgs;
 use crate::output::print_error;
 use raftkv_args::login;
 
-/// Turns authentication on or off, and explains a user's rights
+/// Turns authentication on or off, and explains a user's permissions
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -42,8 +42,10 @@ enum AuthCommand {
     Disable(ServerArgs),
     /// Shows whether authentication is off, on trial or on
     Status(ServerArgs),
-    /// Says whether a user has a right, and why. For a user with a home, name the keys without the home
-    #[command(after_help = "Exit status: 0 the user has the right, 6 the user lacks it, 1 the question was refused.")]
+    /// Says whether a user has a permission, and why. For a user with a home, name the keys without the home
+    #[command(
+        after_help = "Exit status: 0 the user has the permission, 6 the user lacks it, 1 the question was refused."
+    )]
     // clap would print the keys first.
     #[command(override_usage = "raftkv auth check [OPTIONS] <USER> <read|write|readwrite> \
                                 <KEY|--prefix <PREFIX>|--from <KEY>|--before <KEY>|--all>")]
@@ -51,7 +53,7 @@ enum AuthCommand {
         /// The name of the user
         #[arg(value_name = "USER", value_parser = name_of("user"))]
         name: String,
-        /// The right
+        /// The permission
         #[arg(value_name = "read|write|readwrite", value_parser = permission)]
         permission: Permission,
         #[command(flatten)]

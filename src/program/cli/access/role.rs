@@ -17,7 +17,7 @@ use crate::arguments::client::ServerArgs;
 use crate::output::print_error;
 use crate::output::table::aligned;
 
-/// Adds, shows, changes and removes roles, which grant rights on keys
+/// Adds, shows, changes and removes roles, which grant permissions on keys
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -40,7 +40,7 @@ enum RoleCommand {
     List(ServerArgs),
     /// Removes a role, and takes it from all its users
     Remove(OneRoleArgs),
-    /// Grants a right on a key, a prefix or a range. It replaces the role's rule for exactly these keys
+    /// Grants a permission on a key, a prefix or a range. It replaces the role's rule for exactly these keys
     #[command(after_help = "Example:\n  raftkv role grant billing readwrite --prefix invoices/")]
     // clap would print the keys first.
     #[command(override_usage = "raftkv role grant [OPTIONS] <ROLE> <read|write|readwrite> \
@@ -48,7 +48,7 @@ enum RoleCommand {
     Grant {
         #[command(flatten)]
         role: OneRoleArgs,
-        /// The right
+        /// The permission
         #[arg(value_name = "read|write|readwrite", value_parser = permission)]
         permission: Permission,
         #[command(flatten)]

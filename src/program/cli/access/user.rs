@@ -49,7 +49,7 @@ enum UserCommand {
     Add(AddArgs),
     /// Shows all users in a table
     List(ServerArgs),
-    /// Shows one user and its rights. Each user may look up its own entry
+    /// Shows one user and its permissions. Each user may look up its own entry
     Show {
         /// The name of the user [default: the user of this command]
         #[arg(value_name = "USER", value_parser = name_of("user"))]

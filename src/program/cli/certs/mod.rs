@@ -34,7 +34,7 @@ pub struct CertsArgs {
 
 #[derive(Subcommand, Debug)]
 enum CertsVerb {
-    /// Makes a certificate authority, a folder for each node, and a folder for clients
+    /// Makes a certificate authority, a directory for each node, and a directory for clients
     NewCluster {
         #[command(flatten)]
         issuing: IssuingArgs,
@@ -42,7 +42,7 @@ enum CertsVerb {
         #[arg(long, required = true, value_name = "ID=HOST,...", value_delimiter = ',', value_parser = node)]
         nodes: Vec<CertificateSubject>,
     },
-    /// Makes a folder for a further node or client, or adds a host to a node
+    /// Makes a directory for a further node or client, or adds a host to a node
     Add {
         #[command(flatten)]
         issuing: IssuingArgs,
@@ -50,7 +50,7 @@ enum CertsVerb {
         #[arg(required = true, value_name = "ID=HOST|NAME", value_delimiter = ',', value_parser = node_or_client)]
         subjects: Vec<CertificateSubject>,
     },
-    /// Makes a folder whose certificate logs in as this user, without a password
+    /// Makes a directory whose certificate logs in as this user, without a password
     AddUser {
         #[command(flatten)]
         issuing: IssuingArgs,
@@ -58,20 +58,20 @@ enum CertsVerb {
         #[arg(value_name = "USER", value_parser = user)]
         user: CertificateSubject,
     },
-    /// Replaces each cert.pem with a certificate whose validity begins now. A folder without its key.pem gets a new key
+    /// Replaces each cert.pem with a certificate whose validity begins now. A directory without its key.pem gets a new key
     Renew(IssuingArgs),
-    /// Revokes all certificates of a node or client, in the crl.pem of each folder
+    /// Revokes all certificates of a node or client, in the crl.pem of each directory
     Revoke {
-        /// The folder of raftkv certs new-cluster
+        /// The directory of raftkv certs new-cluster
         dir: PathBuf,
-        /// The name of its folder, such as node3
+        /// The name of its directory, such as node3
         name: String,
     },
 }
 
 #[derive(Args, Debug)]
 struct IssuingArgs {
-    /// The folder for the authority and all certificates
+    /// The directory for the authority and all certificates
     dir: PathBuf,
     /// The validity of the certificates, in days
     #[arg(long, default_value_t = 730, value_parser = Unit::DAYS.within(1..=3650))]

@@ -42,7 +42,7 @@ const SEARCH_PART: u32 = 8;
 #[derive(Args, Debug)]
 #[command(after_help = "\
 The archive has the status, the latencies, the slow requests, the settings and the last log lines of each node, and facts about the machines. \
-It holds no keys, values or secrets. It names hosts, addresses and folders. Its README.txt describes each file.
+It holds no keys, values or secrets. It names hosts, addresses and directories. Its README.txt describes each file.
 
 Examples:
   raftkv support support.tar.gz
@@ -216,7 +216,7 @@ type Entry = (String, String);
 /// The first line of the file says when it was made.
 const README: &str = "
 This archive describes a raftkv cluster, for help with a problem. It holds no keys, no values and no secrets.
-It names hosts, addresses and folders.
+It names hosts, addresses and directories.
 
 cluster.txt              all nodes, as raftkv status shows them
 client.txt               the machine on which raftkv support ran

@@ -22,19 +22,19 @@ const READINGS_MAX: usize = 3;
 
 #[derive(Args, Debug)]
 pub struct FolderImportArgs {
-    /// With a folder: also delete the keys below --prefix that have no file
+    /// With a directory: also delete the keys below --prefix that have no file
     #[arg(long, requires = "file")]
     delete: bool,
 
-    /// With a folder: show the differences, change nothing, and exit with status 6 if there are any
+    /// With a directory: show the differences, change nothing, and exit with status 6 if there are any
     #[arg(long, requires = "file")]
     dry_run: bool,
 
-    /// With a folder: ask no question
+    /// With a directory: ask no question
     #[arg(short, long, requires = "file")]
     yes: bool,
 
-    /// With a folder: name the keys that differ, but show no values, which may be secrets
+    /// With a directory: name the keys that differ, but show no values, which may be secrets
     #[arg(long, requires = "file")]
     hide_values: bool,
 }

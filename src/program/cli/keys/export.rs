@@ -74,7 +74,7 @@ pub struct ExportArgs {
     #[arg(short, long, value_name = "FILE", group = "destination")]
     output: Option<PathBuf>,
 
-    /// Write each value to a file in this folder. The file's path is the key without PREFIX
+    /// Write each value to a file in this directory. The file's path is the key without PREFIX
     #[arg(long, value_name = "DIR", group = "destination")]
     dir: Option<PathBuf>,
 

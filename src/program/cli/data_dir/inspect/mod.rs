@@ -34,7 +34,7 @@ Examples:
   raftkv inspect data/node1 --json | jq .damage
   raftkv inspect data/node1 --entries 100..120 --show-data
 
-Exit status: 0 the directory is sound, 1 damage was found, 2 this is no data directory, a node runs on it, or it can't be \
+Exit status: 0 the directory is intact, 1 damage was found, 2 this is no data directory, a node runs on it, or it can't be \
 read.")]
 pub struct InspectArgs {
     /// The data directory

@@ -54,14 +54,14 @@ use crate::{Exit, output};
 /// How often a wait for input checks for Ctrl-C.
 const INTERRUPT_CHECK: Duration = Duration::from_millis(50);
 
-/// Stores the keys and values of a text, such as an export of Consul or etcd, or the files of a folder
+/// Stores the keys and values of a text, such as an export of Consul or etcd, or the files of a directory
 #[derive(Args, Debug)]
 #[command(after_help = "\
 The command reads the output of raftkv export, and JSON Lines of other systems: {\"key\": \"a\", \"value\": \"1\"}. \
 Bytes can be written as {\"hex\": \"00ff\"} or {\"base64\": \"AP8=\"}. A file is checked before the first write, so \
 a wrong line changes nothing.
 
-With a folder, each file becomes a key: --prefix, and then its relative path. The command shows the differences, asks \
+With a directory, each file becomes a key: --prefix, and then its relative path. The command shows the differences, asks \
 for confirmation, and writes them in one transaction. See raftkv manual coordination.
 
 Examples:
@@ -77,7 +77,7 @@ pub struct ImportArgs {
     #[command(flatten)]
     servers: TransferArgs,
 
-    /// The text, or a folder [default: standard input]
+    /// The text, or a directory [default: standard input]
     file: Option<PathBuf>,
 
     /// Skip this many lines at the beginning, to resume after an error
@@ -95,7 +95,7 @@ pub struct ImportArgs {
     #[command(flatten)]
     folder: FolderImportArgs,
 
-    /// Print the result as one JSON object. With a folder, the differences and the plan come first
+    /// Print the result as one JSON object. With a directory, the differences and the plan come first
     #[arg(long)]
     json: bool,
 }

@@ -15,7 +15,7 @@ COPY_SETTINGS = Block("etcd-operations", "Move to raftkv's own service", "ETCD_W
 MOVE = Block("etcd-operations", "Move to raftkv's own service", "systemctl mask")
 PURGE = Block("etcd-operations", "Move to raftkv's own service", "apt purge")
 ROLLBACK = Block("swap", "Rollback: go back to etcd", "snapshot restore")
-ROLLBACK_LOG = Block("swap", "Replace the log in a separate folder")
+ROLLBACK_LOG = Block("swap", "Replace the log in a separate directory")
 UNDO_MOVE = Block("etcd-operations", "Rollback after a move")
 
 ETCD_PATH = "/usr/bin/etcd"
