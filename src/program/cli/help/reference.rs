@@ -117,7 +117,11 @@ fn section(command: &Command, shared: &SharedEntries) -> String {
     let name = command.get_bin_name().expect("the program is built");
     let usage = command.clone().render_usage().to_string();
     let usage = usage.trim_start_matches("Usage: ");
-    let mut text = format!("\n## {name}\n\n{}.\n\n```text\n{usage}\n```\n", markdown(&summary(command)));
+    let mut text = format!("\n## {name}\n\n{}.\n", markdown(&summary(command)));
+    // The sections of the subcommands follow, with their own usage.
+    if !command.has_subcommands() {
+        text += &format!("\n```text\n{usage}\n```\n");
+    }
     let mut own = entries(command);
     let is_taken = |common: &&Entry| own.iter().any(|entry| entry.name() == common.name());
     let lacking = names(shared.of_clients.iter().filter(|common| asks_cluster(command) && !is_taken(common)));
