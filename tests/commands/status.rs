@@ -1,10 +1,31 @@
-//! The history's limit and the quotas in `raftkv status`, and `--check`.
+//! The headline, the history's limit and the quotas in `raftkv status`, and `--check`.
 
 use serde_json::Value;
 
 use crate::common::commands::{run, text};
 use crate::common::site::Site;
-use crate::common::{eventually, require};
+use crate::common::{RAFTKV, eventually, require};
+
+#[test]
+fn status_begins_with_a_headline_only_at_a_terminal() {
+    require!("script");
+    let mut site = Site::prepare(3).start(&[]);
+    let await_headline = |site: &Site, exit: i32, headline: &str| {
+        eventually(headline, || {
+            let (code, shown) = site.shell(&format!("script -qec '{RAFTKV} status' /dev/null </dev/null"));
+            if code == exit && shown.starts_with(&format!("{headline}\r\n\r\nID ")) { Ok(()) } else { Err(shown) }
+        });
+        let piped = run(&site.cluster, &["status"], "");
+        assert!(text(&piped.stdout).starts_with("ID ") && !format!("{piped:?}").contains(headline), "{piped:?}");
+    };
+    await_headline(&site, 0, "Serving; all 3 voters are up");
+    site.cluster.kill(1);
+    await_headline(&site, 0, "Serving; one more failure stops the cluster");
+    site.cluster.kill(2);
+    await_headline(&site, 1, "Not serving at node 3; it reaches only 1 of 3 voters");
+    site.cluster.kill(3);
+    await_headline(&site, 3, "Unknown whether clients are served; no node has sent its status");
+}
 
 #[test]
 fn status_and_the_metrics_show_the_history_limit_that_applies_and_a_nearly_full_quota() {

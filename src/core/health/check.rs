@@ -36,6 +36,12 @@ pub enum StorageAnswer<'a> {
     Failed(String),
 }
 
+impl StorageAnswer<'_> {
+    fn report(&self) -> Option<&StoredData> {
+        if let StorageAnswer::Report(stored) = self { Some(stored) } else { None }
+    }
+}
+
 /// One reason why the cluster is not well.
 #[derive(Debug, PartialEq, Eq)]
 pub struct CheckFault {
@@ -56,11 +62,16 @@ impl CheckFault {
 }
 
 impl Answers<'_> {
-    fn statuses(&self) -> impl Iterator<Item = &Status> {
+    pub(crate) fn statuses(&self) -> impl Iterator<Item = &Status> {
         self.nodes.iter().filter_map(|node| node.status.as_ref().ok().copied())
     }
 
-    fn lacks_monitor_role(&self) -> bool {
+    /// The status of each node that has answered, with its storage report.
+    pub(crate) fn reports(&self) -> impl Iterator<Item = (&Status, Option<&StoredData>)> {
+        self.nodes.iter().filter_map(|node| Some((*node.status.as_ref().ok()?, node.storage.report())))
+    }
+
+    pub(crate) fn lacks_monitor_role(&self) -> bool {
         self.nodes.iter().any(|node| matches!(node.storage, StorageAnswer::Denied))
     }
 
@@ -99,7 +110,7 @@ impl Answers<'_> {
 
     /// The problems that a node reports, and those that the answers of the others show.
     fn problems_of(&self, status: &Status, storage: &StorageAnswer<'_>, goal: LogIndex) -> Vec<ProblemReport> {
-        let stored = if let StorageAnswer::Report(stored) = storage { Some(*stored) } else { None };
+        let stored = storage.report();
         let mut problems = reports_of(status, stored);
         problems.retain(|problem| !problem.is_notice());
         let mut found = broken_links(status, |id| self.statuses().any(|other| other.id == id));

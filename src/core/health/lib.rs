@@ -12,16 +12,20 @@
 //! | `wording` | the sentences |
 //! | `reports` | the problems as clients get them |
 //! | `check`, `stop_safety` | the verdicts of `raftkv status --check` and `--safe-to-stop` |
+//! | `headline` | the line that says whether clients are served |
 //! | `next_step` | the advice for a cluster without a leader, from the answers of all nodes |
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
 pub mod check;
+pub mod headline;
 mod kinds;
 pub mod next_step;
 mod problem;
 mod reports;
 pub mod stop_safety;
+#[cfg(test)]
+mod testing;
 pub mod wording;
 
 pub use kinds::{Consequence, KindRow, Logging, ProblemKind};

@@ -1,14 +1,9 @@
-use std::time::Duration;
-
 use raftkv_api::PeerStatus;
-use raftkv_base::{Revision, Role, Term};
+use raftkv_base::{Role, Term};
 use serde_json::json;
 
 use super::*;
-
-fn id(number: u32) -> NodeId {
-    NodeId::new(number).unwrap()
-}
+use crate::testing::{id, status};
 
 fn ids(numbers: &[u32]) -> Vec<NodeId> {
     numbers.iter().copied().map(id).collect()
@@ -31,23 +26,11 @@ impl Cluster {
                 counted: true,
             };
             let status = Status {
-                id: id(own),
                 cluster: format!("test {}", if last > 0 { "7" } else { Status::UNFORMED }),
-                role: Role::Follower,
                 term: Term(term),
-                leader: None,
-                commit: LogIndex::ZERO,
-                applied: LogIndex::ZERO,
                 last: LogIndex(last),
-                revision: Revision::ZERO,
-                keys: 0,
-                digest: 0,
                 peers: members().filter(|(other, _)| *other != own).map(peer).collect(),
-                problems: Vec::new(),
-                scrub: Default::default(),
-                version: String::new(),
-                uptime: Duration::ZERO,
-                holds_lease: false,
+                ..status(own)
             };
             let mut facts = QuorumFacts::default();
             facts.last_term = Term(term);

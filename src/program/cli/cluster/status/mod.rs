@@ -2,6 +2,7 @@
 
 mod check;
 mod compatibility;
+mod headline;
 mod history;
 pub(crate) mod latency;
 mod leadership;
@@ -176,6 +177,10 @@ pub fn run(args: StatusArgs) -> Exit {
         }
         false => {
             let style = Style::for_stdout();
+            // Released scripts expect the table's head in the first line.
+            if matches!(style, Style::Terminal) {
+                out.extend_from_slice(headline::line(&stored, leading.as_ref(), members.as_ref()).as_bytes());
+            }
             out.extend_from_slice(table(&cluster_status, members.as_ref(), style).as_bytes());
             out.extend_from_slice(stored.lines(SystemTime::now(), style).as_bytes());
             out.extend_from_slice(stored.quotas().map(quotas::lines).unwrap_or_default().as_bytes());
