@@ -57,6 +57,19 @@ fn no_page_has_two_headings_with_one_anchor() {
 }
 
 #[test]
+fn the_live_page_names_only_current_sections() {
+    let is_of_page = |path: &Path| path.starts_with("src/node/http/page") || path.ends_with("advice/procedures.rs");
+    let mut names = Vec::new();
+    for (_, text) in texts().filter(|(path, _)| is_of_page(path)) {
+        names.extend(text.split("raftkv manual ").skip(1).filter_map(|rest| rest.split('"').next()).map(String::from));
+    }
+    assert!(names.len() > 20, "{names:?}");
+    let is_section = |(page, anchor): (&str, &str)| exists(Path::new(&format!("src/manual/{page}.md")), anchor);
+    names.retain(|name| !name.split_once('#').is_some_and(is_section));
+    assert!(names.is_empty(), "{names:?}");
+}
+
+#[test]
 fn each_message_names_a_page_or_a_section() {
     let ends_name = |letter: char| !letter.is_ascii_lowercase() && !letter.is_ascii_digit() && !"-#".contains(letter);
     let mut names = BTreeSet::new();

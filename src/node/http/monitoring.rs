@@ -3,13 +3,16 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use raftkv_api::ErrorCode::{LoginRequired, PermissionDenied, RateLimited};
+use raftkv_api::ErrorCode::{BadFrame, Busy, LoginRequired, PermissionDenied, RateLimited, UpgradeNeeded};
 use raftkv_api::survey::KeyGroup;
 use raftkv_api::{
-    ErrorCode, Instruction, InstructionResult, MemberList, MemberRequest, MemberStatus, Outcome, Request, SlowCommand,
+    Error, Instruction, InstructionResult, MemberList, MemberRequest, MemberStatus, Outcome, Request, SlowCommand,
     Status, StoredData,
 };
 use raftkv_base::NodeId;
+use raftkv_health::advice::Advice;
+use raftkv_health::check::{Answers, AskedNode, StorageAnswer};
+use raftkv_health::headline::Headline;
 use raftkv_health::reports_of;
 use raftkv_metrics::BUCKET_BOUNDS_US;
 use serde_json::{Value, json};
@@ -21,7 +24,7 @@ use super::request::HttpRequest;
 use super::response::{HttpError, HttpResponse};
 use super::routes::{Handled, ask, respond, run_routine, unexpected};
 use raftkv_health::next_step::{NextStep, NodeAnswer};
-use raftkv_json::{add_health, bytes_json, quota_summary_json, slow_json, status_json, storage_json};
+use raftkv_json::{add_health, advice_json, bytes_json, quota_summary_json, slow_json, status_json, storage_json};
 
 /// A scrape that has taken this long leaves out the shares of the clients.
 const SLOW_SCRAPE: Duration = Duration::from_secs(1);
@@ -69,14 +72,44 @@ pub fn status() -> Handled {
         (object["storage"], object["counts"]) = (json!(stored.map(storage_json)), counts_json(site));
         object["quotas"] = json!(stored.and_then(|stored| stored.quotas.as_ref()).map(quota_summary_json));
         object["authentication"] = json!(site.shared.served.access_mode().as_str());
-        ask(Request::Members, |members, _| {
-            match members {
-                Ok(Outcome::Members(list)) => object["members"] = members_json(&list),
-                other => object["no_members_because"] = json!(other.err().map(|error| error.message)),
+        let (status, stored) = (status.clone(), stored.cloned());
+        ask(Request::Members, move |members, _| {
+            let members = match members {
+                Ok(Outcome::Members(list)) => Ok(list),
+                other => Err(other.err()),
+            };
+            match &members {
+                Ok(list) => object["members"] = members_json(list),
+                Err(error) => object["no_members_because"] = json!(error.as_ref().map(|error| &error.message)),
             }
-            respond(HttpResponse::json(200, &{ object }))
+            add_headline(&mut object, &status, stored.as_ref(), members.as_deref().map_err(Option::as_ref));
+            respond(HttpResponse::json(200, &object))
         })
     })
+}
+
+/// Adds the headline and the advice. They need only this node and the leader, so a member that hangs does not delay them.
+fn add_headline(
+    object: &mut Value,
+    status: &Status,
+    stored: Option<&StoredData>,
+    members: Result<&MemberList, Option<&Error>>,
+) {
+    // An older leader can't list the members, and a busy node does not ask for them. Neither shows that the leader is gone.
+    let is_harmless = |error: &&Error| matches!(error.code, BadFrame | UpgradeNeeded | Busy | RateLimited);
+    let failure = members.err().flatten().filter(|error| status.leader.is_none() || !is_harmless(error));
+    let leader = status.leader.as_ref().map(|leader| leader.id).filter(|_| failure.is_none());
+    let storage = stored.map_or(StorageAnswer::Unavailable, StorageAnswer::Report);
+    let own = AskedNode { id: Some(status.id), address: "", status: Ok(status), storage };
+    let headline = Headline::from_answers(&Answers { nodes: vec![own], leader, members: members.ok() });
+    object["headline"] = json!({ "state": headline.state.as_str(), "text": headline.text });
+
+    let mut advice = match failure {
+        Some(error) => vec![Advice::without_leader(&error.message)],
+        None => Advice::about_members(status, members.ok()),
+    };
+    advice.extend(Advice::from_reports(status.id, &reports_of(status, stored)));
+    object["advice"] = advice_json(&advice);
 }
 
 pub fn slow() -> Handled {
@@ -96,7 +129,7 @@ pub fn node(request: &HttpRequest, site: &Site) -> Handled {
     ask(of_node(MemberRequest::Slow), move |slow, _| {
         let slow = match slow {
             Ok(Outcome::Slow(list)) => Some(slow_json(&list)),
-            Err(error) if error.code != ErrorCode::UpgradeNeeded => return Err(error.into()),
+            Err(error) if error.code != UpgradeNeeded => return Err(error.into()),
             _ => None,
         };
         ask(of_node(MemberRequest::Storage), move |stored, _| {
@@ -104,7 +137,9 @@ pub fn node(request: &HttpRequest, site: &Site) -> Handled {
             ask(of_node(MemberRequest::Status), move |status, _| {
                 let Outcome::Status(status) = status? else { return unexpected() };
                 let mut shown = status_json(&status);
-                add_health(&mut shown, &reports_of(&status, stored.as_deref()));
+                let reports = reports_of(&status, stored.as_deref());
+                add_health(&mut shown, &reports);
+                shown["advice"] = advice_json(&Advice::from_reports(status.id, &reports));
                 let storage = stored.as_deref().map(storage_json);
                 respond(HttpResponse::json(200, &json!({ "status": shown, "storage": storage, "slow": slow })))
             })
@@ -139,7 +174,9 @@ fn ask_for_next_step(mut unasked: Vec<NodeId>, mut answers: Vec<NodeAnswer>) -> 
 }
 
 fn respond_with_step(step: Option<NextStep>) -> Handled {
-    respond(HttpResponse::json(200, &json!({ "next_step": step.as_ref().map(raftkv_json::next_step_json) })))
+    let advice = advice_json(step.as_ref().map(Advice::from_next_step).as_slice());
+    let next_step = step.as_ref().map(raftkv_json::next_step_json);
+    respond(HttpResponse::json(200, &json!({ "next_step": next_step, "advice": advice })))
 }
 
 pub fn prefixes(request: &HttpRequest) -> Handled {

@@ -2,6 +2,7 @@
 
 use raftkv_api::health::ProblemReport;
 use raftkv_base::NodeId;
+use raftkv_health::advice::{Advice, ShellCommand, Step};
 use raftkv_health::next_step::NextStep;
 use serde_json::{Value, json};
 
@@ -21,6 +22,30 @@ fn problem_json(ProblemReport { code, severity, member, message, next_step }: &P
         "message": message,
         "next_step": next_step,
     })
+}
+
+pub fn advice_json(advice: &[Advice]) -> Value {
+    let item = |Advice { code, node, is_firsthand, explains, title, summary, message, steps }: &Advice| {
+        json!({
+            "code": code,
+            "node": node.map(NodeId::get),
+            "firsthand": is_firsthand,
+            "explains": Value::from_iter(explains.iter().map(|kind| kind.row().code)),
+            "title": title,
+            "summary": summary,
+            "message": message,
+            "steps": Value::from_iter(steps.iter().map(step_json)),
+        })
+    };
+    advice.iter().map(item).collect()
+}
+
+fn step_json(Step { text, command }: &Step) -> Value {
+    match command {
+        None => json!({ "text": text }),
+        Some(ShellCommand::Runnable(command)) => json!({ "text": text, "command": command }),
+        Some(ShellCommand::Template(template)) => json!({ "text": text, "template": template }),
+    }
 }
 
 pub fn next_step_json(step: &NextStep) -> Value {

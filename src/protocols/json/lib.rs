@@ -7,7 +7,7 @@ mod reports;
 mod slow;
 
 pub use access::{quota_json, quota_summary_json, user_json};
-pub use health::{add_health, next_step_json};
+pub use health::{add_health, advice_json, next_step_json};
 use raftkv_api::past::{Author, KeyVersion};
 use raftkv_api::views::{ActionResultView, LeaseResultView, OutcomeView, ScanContentView};
 use raftkv_api::{

@@ -9,6 +9,7 @@ mod monitoring;
 mod net_threads;
 mod packages;
 mod page;
+mod page_problems;
 pub mod page_routes;
 mod probes;
 mod production;

@@ -1,4 +1,4 @@
-//! The live page in a browser, at the widths of a desktop and of a phone. `access::page` covers logins.
+//! The live page in a browser, at the widths of a desktop and of a phone. `page_problems` covers outages, and `access::page` logins.
 
 use std::process::{Child, Command, Stdio};
 
@@ -30,17 +30,17 @@ fn the_overview_shows_backups_charts_clients_and_failures() {
     group_slow_requests(&browser);
     add_up_shares(&browser);
     browser.at_both_widths(|| see_the_other_nodes(&browser, &site, leader));
-    browser.at_both_widths(|| browser.shows("#state", "Running, backup stopped"));
+    browser.at_both_widths(|| browser.shows("#problems", "Continuous backup stopped"));
     site.succeed("raftkv quota set listed --keys 1 --timeout-ms 60000");
     browser.shows("#problems", "The quota of listed is full: 1 of 1 keys");
-    browser.shows("#problems", "raftkv quota change listed --keys");
+    browser.shows("#problems", "raftkv quota change listed --keys 2");
     browser.shows("#facts", "of 64.0 MiB");
     browser.shows("#facts > :last-child", "upgrade held at 0.3.2");
 
     site.cluster.kill(leader);
     let successor = site.cluster.leader();
     browser.at_both_widths(|| {
-        browser.shows("#problems", "Start it, or check the network");
+        browser.shows("#problems", &format!("Node {leader}: unreachable"));
         browser.shows(&format!("#nodes > :nth-child({leader})"), "Down since");
         browser.shows("#missing .warning", &format!("Node {leader} is missing: it is down"));
         browser.shows("#events", &format!("Node {successor} is the leader in term"));
@@ -227,7 +227,7 @@ fn see_that_the_status_is_not_current(browser: &Browser) {
     browser.press("#to-overview");
     for (fault, problem) in [(limited, Some("polls more slowly")), (hung, Some("slow to answer")), (hidden, None)] {
         browser.reload();
-        browser.awaits("/^raftkv: (Healthy|Running)/.test(document.title)");
+        browser.awaits("/^raftkv: (Healthy|Needs attention)/.test(document.title)");
         browser.evaluate(&format!("void ({fault})"));
         browser.awaits("document.title === 'raftkv: Not current'");
         if let Some(problem) = problem {

@@ -10,7 +10,7 @@ import { poll } from "./poll.mjs";
 import { keyLink, prefixLink, route } from "./route.mjs";
 
 const MODES = {
-  off: "Every client may do everything. raftkv manual users explains how to protect the cluster.",
+  off: "Every client may do everything. To protect the cluster, read raftkv manual security#enable-authentication",
   trial: "The nodes allow all requests, and log those that they would refuse. raftkv auth enable enforces the rules.",
   on: "Each request needs a user with a role that allows it. Make changes with the commands raftkv user, role and quota.",
 };

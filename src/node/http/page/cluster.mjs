@@ -1,14 +1,15 @@
 // Polls the state of the cluster, for the headline of all views and for the overview.
 
 /** @import { Cluster } from "./types.mjs" */
-/** @import { Health } from "./health.mjs" */
+/** @import { Problem } from "./health.mjs" */
 import { authorization, describe, get } from "./api.mjs";
-import { element, fill, find } from "./dom.mjs";
+import { find } from "./dom.mjs";
 import { healthOf } from "./health.mjs";
 import { forgetLoads, refreshLoad } from "./load.mjs";
 import { own, refreshRights } from "./login.mjs";
 import { showOverview } from "./overview.mjs";
 import { announce, isRateLimited, on, poll } from "./poll.mjs";
+import { showHealth, startProblems } from "./problems.mjs";
 import { route } from "./route.mjs";
 import { showStages } from "./stages.mjs";
 
@@ -20,19 +21,28 @@ let cluster;
 
 const isStale = () => document.body.classList.contains("stale");
 
-/** @param {Health} health */
-function showHealth({ headline, tone, problems }) {
-  document.title = `raftkv: ${headline}`;
-  fill("#state", headline);
-  find("#state").className = `badge ${tone}`;
-  find("#problems").hidden = !problems.length;
-  fill("#problems ul", ...problems.map((problem) => element("li", { class: tone }, problem)));
+/**
+ * The last headline may no longer be true, so it goes.
+ * @param {string} label
+ * @param {Problem[]} problems
+ */
+function showStale(label, ...problems) {
+  document.body.classList.add("stale");
+  showHealth({ label, tone: "dim", headline: "Unknown whether clients are served; this page has no current status", problems });
 }
 
-/** @param {string[]} problems */
-function showStale(...problems) {
-  document.body.classList.add("stale");
-  showHealth({ headline: "Not current", tone: "warning", problems });
+/**
+ * @param {string} title
+ * @param {string} message
+ * @returns {Problem}
+ */
+function ownProblem(title, message) {
+  const steps = [
+    { text: "Open the page of another node. This page keeps trying." },
+    { text: "Ask all nodes:", command: "raftkv status" },
+    { text: "Read more:", command: "raftkv manual on-call#from-symptom-to-procedure" },
+  ];
+  return { id: "page", title, messages: [message], steps };
 }
 
 function showCurrent() {
@@ -48,7 +58,7 @@ function show() {
     showOverview(cluster);
   } else {
     const waiting = authorization ? "Connecting" : "Not logged in";
-    showHealth({ headline: own ? "Connected" : waiting, tone: "dim", problems: [] });
+    showHealth({ label: own ? "Connected" : waiting, tone: "dim", problems: [] });
   }
 }
 
@@ -60,10 +70,8 @@ function forget() {
 
 /** @param {unknown} error */
 function showError(error) {
-  if (isRateLimited(error)) return showStale(`${describe(error)} This page now polls more slowly.`);
-  showStale();
-  const advice = "Check this node, or open the page of another node. This page keeps trying.";
-  showHealth({ headline: "Not connected", tone: "bad", problems: [`${describe(error)} ${advice}`] });
+  if (isRateLimited(error)) return showStale("Not current", ownProblem("This page polls more slowly", describe(error)));
+  showStale("Not connected", ownProblem("No status from this node", describe(error)));
 }
 
 /**
@@ -74,7 +82,8 @@ async function warnIfSlow(work) {
   let waitedMs = 0;
   const timer = setInterval(() => {
     waitedMs += WAIT_STEP_MS;
-    if (waitedMs === ANSWER_AWAITED_MS) showStale("This node is slow to answer. The figures are out of date.");
+    if (waitedMs !== ANSWER_AWAITED_MS) return;
+    showStale("Not current", ownProblem("This node is slow to answer", "The figures below are out of date"));
   }, WAIT_STEP_MS);
   try {
     await work();
@@ -91,7 +100,8 @@ async function refreshStatus(signal) {
   // The charts have their own samples. The cursor keeps the node from sending these ones again.
   const activity = await get(`v1/activity?after=${cluster?.activity.cursor ?? 0}`, signal);
   const isFirst = !cluster;
-  cluster = { status, activity, reports: cluster?.reports ?? new Map(), nextStep: status.leader ? undefined : cluster?.nextStep };
+  const nextStep = status.leader || status.members ? undefined : cluster?.nextStep;
+  cluster = { status, activity, reports: cluster?.reports ?? new Map(), nextStep };
   showCurrent();
   showStages(status);
   if (isFirst) announce("members");
@@ -124,7 +134,7 @@ async function refreshNextStep(signal) {
   if (!cluster || cluster.status.leader) return;
   const answer = await get("v1/next-step", signal).catch(() => null);
   if (signal.aborted || !cluster || cluster.status.leader) return;
-  cluster.nextStep = answer?.next_step?.message;
+  cluster.nextStep = answer?.advice;
   if (!isStale()) show();
 }
 
@@ -134,10 +144,11 @@ async function refreshCharts(signal) {
 }
 
 export function startCluster() {
+  startProblems();
   on("login", forget);
   on("route", () => cluster && showOverview(cluster));
   // A hidden tab does not poll, but its title stays visible.
-  on("visibilitychange", () => document.hidden && showStale());
+  on("visibilitychange", () => document.hidden && showStale("Not current"));
   poll(1000, [], (signal) => warnIfSlow(() => refreshStatus(signal)), showError);
   poll(2000, ["members"], refreshReports, showError);
   poll(2000, ["members"], refreshNextStep, showError);

@@ -2,6 +2,9 @@
 
 /** @typedef {Node | string} Content */
 
+/** These attributes record what the user has done, such as opening a <details>. An update keeps them. */
+const USER_ATTRIBUTES = ["open", "data-copied"];
+
 /** @param {string} selector */
 export const find = (selector) => findAs(HTMLElement, selector);
 
@@ -76,8 +79,7 @@ function update(node, wanted) {
     return;
   }
   for (const name of node.getAttributeNames()) {
-    // The user opens and closes a <details>.
-    if (!wanted.hasAttribute(name) && name !== "open") node.removeAttribute(name);
+    if (!wanted.hasAttribute(name) && !USER_ATTRIBUTES.includes(name)) node.removeAttribute(name);
   }
   for (const { name, value } of wanted.attributes) node.setAttribute(name, value);
   updateChildren(node, wanted);

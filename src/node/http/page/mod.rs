@@ -6,7 +6,7 @@
 //! | `api`, `poll`, `types.d.mts` | sends requests; repeats them; the types of the responses, which `.ci/lint` checks |
 //! | `login`, `route` | the token and the user's rights; the view, the node, the folder and the key in the address |
 //! | `dom`, `bytes`, `format` | elements; keys and values as bytes; text for people |
-//! | `cluster`, `health` | polls the members; chooses the headline |
+//! | `cluster`, `health`, `problems` | polls the members; merges their problems; shows the headline and the problems |
 //! | `overview`, `slow`, `chart`, `stages` | the view Overview |
 //! | `load`, `sums` | polls and charts the members' load; adds up their samples |
 //! | `keys`, `prefixes` | the view Keys |
@@ -45,6 +45,7 @@ const FILES: &[(&str, &str, &str)] = &[
     ("/page/overview.mjs", SCRIPT, include_str!("overview.mjs")),
     ("/page/poll.mjs", SCRIPT, include_str!("poll.mjs")),
     ("/page/prefixes.mjs", SCRIPT, include_str!("prefixes.mjs")),
+    ("/page/problems.mjs", SCRIPT, include_str!("problems.mjs")),
     ("/page/route.mjs", SCRIPT, include_str!("route.mjs")),
     ("/page/slow.mjs", SCRIPT, include_str!("slow.mjs")),
     ("/page/stages.mjs", SCRIPT, include_str!("stages.mjs")),

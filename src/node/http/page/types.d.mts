@@ -14,6 +14,25 @@ export interface OwnUser {
   may_write: boolean;
 }
 
+export interface Step {
+  text: string;
+  command?: string;
+  /** A command with a placeholder. */
+  template?: string;
+}
+
+/** See `advice` in the crate `health`. */
+export interface Advice {
+  code: string;
+  node: number | null;
+  firsthand: boolean;
+  explains: string[];
+  title: string;
+  summary: string | null;
+  message: string;
+  steps: Step[];
+}
+
 export interface NodeStatus {
   id: number;
   cluster: string;
@@ -30,6 +49,7 @@ export interface NodeStatus {
   peers: { id: number; address: string; down_because: string }[];
   problems: string[];
   notices: { message: string }[];
+  advice: Advice[];
 }
 
 export interface Member {
@@ -75,7 +95,7 @@ export interface Status extends NodeStatus {
   counts: { bounds_us: number[]; stages: { stage: string; peer: number | null; cumulative: number[] }[] };
   quotas: { nearly_full: number; fullest: Quota[] } | null;
   members?: Member[];
-  no_members_because?: string | null;
+  headline: { state: "serving" | "degraded" | "limited" | "not_serving" | "unknown"; text: string };
 }
 
 export interface Span {
@@ -160,7 +180,7 @@ export interface Cluster {
   activity: Activity;
   reports: Map<number, Report | null>;
   /** From `/v1/next-step`, while the node knows no leader. */
-  nextStep?: string;
+  nextStep?: Advice[];
 }
 
 export interface KeyEntry {
