@@ -90,7 +90,7 @@ kinds! {
         "Start the nodes that are down. Otherwise see raftkv manual on-call#data-corruption.";
     AllLogsIncomplete: "all_logs_incomplete", Critical, [], OnChange,
         "Every voter has lost the end of its log.",
-        "Bring back a node with a sound disk. Otherwise see raftkv manual recovery.";
+        "Bring back a node with an intact disk. Otherwise see raftkv manual recovery.";
     LogBeyondRepair: "log_beyond_repair", Critical, [], OnChange,
         "No peer can repair the node's log, so the node may not start again.",
         "Keep the node running, and run raftkv backup.";
@@ -179,7 +179,7 @@ kinds! {
         "The node waits until a cluster takes it in.",
         "Check its option --join, and read its log.";
     Unlisted: "unlisted", Warning, [Unready, NoVote, AwaitedByCheck], Never,
-        "The log does not count the node's data directory yet.",
+        "The node began with an empty data directory, and has no vote yet.",
         "Wait, and stop no other member.";
     Joining: "joining", Warning, [NoVote, AwaitedByCheck, PassesScrub], Never,
         "A new member has no vote yet.",

@@ -128,7 +128,7 @@ impl Worded for Problem {
                  the other voters are well, and that this node keeps up. If neither helps, run raftkv member replace {id} NEW_ID=HOST:PORT",
                 after.as_secs()
             ),
-            Problem::Unlisted => "it has no vote, because the log does not count its data directory yet".into(),
+            Problem::Unlisted => "it began with an empty data directory, and has no vote yet".into(),
             Problem::Joining => "it is joining, and has no vote yet".into(),
             Problem::MemberDown { member, why } => format!("no connection to node {member}: {why}"),
             Problem::MemberSilent { member, address, .. } => format!(

@@ -131,7 +131,7 @@ pub fn of_kind(kind: ProblemKind) -> (&'static str, Vec<Step>) {
             vec![say("Find the largest prefixes in the view Keys."), say(kind.row().next_step)]
         }
         EntryLost => vec![say("Start the nodes that are down.")],
-        AllLogsIncomplete => vec![say("Bring back a node with a sound disk.")],
+        AllLogsIncomplete => vec![say("Bring back a node with an intact disk.")],
         LogBeyondRepair => vec![say("Keep the node running."), run("Save the data:", "raftkv backup rescue.backup")],
         TwoHistories => vec![say("Keep all data directories, and choose a history.")],
         WritesMayBeLost => {
