@@ -19,6 +19,8 @@ fn the_prompt_edits_remembers_completes_and_follows_the_leader() {
     terminal.expect("ripe apple");
     terminal.type_in("GET nothing\r");
     terminal.expect("(nil)");
+    terminal.type_in("STATUS\r");
+    terminal.expect("Serving; ");
 
     // Tab completes commands.
     terminal.type_in("DEL\t");

@@ -14,7 +14,7 @@ use raftkv_wire::{LineCommand, LineForm, LineReader};
 use serde_json::json;
 
 use super::secrets;
-use crate::cluster::status::{quorum, storage};
+use crate::cluster::status::{headline, quorum, storage};
 use crate::cluster::{scrub, snapshot, status};
 use crate::coordination::watch;
 use crate::keys::deleted_range::DeletedRange;
@@ -389,7 +389,12 @@ impl PromptInterpreter {
         match self.printer.format {
             Format::Json => writeln!(out, "{object}"),
             Format::Text | Format::Raw => {
-                out.write_all(status::table(&cluster_status, members.as_ref(), Style::for_stdout()).as_bytes())
+                let style = Style::for_stdout();
+                if matches!(style, Style::Terminal) {
+                    let stored = storage::ask(&self.client, &cluster_status);
+                    out.write_all(headline::line(&stored, leading.as_ref(), members.as_ref()).as_bytes())?;
+                }
+                out.write_all(status::table(&cluster_status, members.as_ref(), style).as_bytes())
             }
         }
     }

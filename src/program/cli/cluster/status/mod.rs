@@ -2,7 +2,7 @@
 
 mod check;
 mod compatibility;
-mod headline;
+pub(crate) mod headline;
 mod history;
 pub(crate) mod latency;
 mod leadership;
