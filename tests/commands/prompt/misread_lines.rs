@@ -93,5 +93,10 @@ fn an_unmarked_paste_runs_no_write_without_its_condition() {
     for answer in ["this condition has no TXN before it", "aborted", "OK"] {
         terminal.expect(answer);
     }
+    let unfinished = pasted("GTE x\nTXN\nIF VALUE bob owner");
+    for condition in ["IF VALUE bob owner # check\r", "IF owner = bob\r", "value(\"owner\") = \"bob\"\r", &unfinished] {
+        terminal.type_in(&format!("{condition}PUT owner eve\rABORT\r"));
+        terminal.expect("aborted");
+    }
     assert_eq!(all_keys(&cluster), "PUT after 1\nPUT owner ada\n");
 }

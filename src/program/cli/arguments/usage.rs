@@ -62,7 +62,7 @@ fn exit_with_help(command: &mut Command, arguments: &[OsString]) -> ! {
     // The help and its exit status 0 would let a script believe that its write is done.
     if has_h_only_inside_word(&words) {
         let message = "an argument begins with a dash, and is no option; only a plain -h or --help asks for help\n\n  \
-                       tip: write -- before a key or value that begins with a dash: raftkv put -- KEY VALUE";
+                       tip: for help, use --help; before a key or value that begins with a dash, write --";
         exit_with(&command.error(ErrorKind::UnknownArgument, message));
     }
     if !tips::names_host(&words) {

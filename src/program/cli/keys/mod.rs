@@ -14,7 +14,7 @@
 pub(crate) mod batched_writes;
 pub(crate) mod deleted_range;
 pub(crate) mod empty_bound;
-mod etcdctl_blocks;
+pub(crate) mod etcdctl_blocks;
 pub(crate) mod export;
 pub(crate) mod import;
 pub(crate) mod list;

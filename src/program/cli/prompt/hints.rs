@@ -37,9 +37,7 @@ pub fn hint(line: &str) -> Option<String> {
     }
     let has_option = value.split_whitespace().skip(1).any(|word| word.starts_with("--") && looks_like_option(word));
     if is_put && has_option && !value.starts_with('"') {
-        return Some(
-            "the value includes its words with --, because a line has no options; HELP shows its forms".into(),
-        );
+        return Some("words that begin with -- are stored in the value, because a line takes no options".into());
     }
     if verb.is("SCAN") && key == "0" {
         return Some("0 is a prefix here, and no cursor; SCAN alone shows all keys".to_string());
@@ -69,7 +67,7 @@ mod tests {
             ("PUT a \u{201c}hello\u{201d}", "the value keeps its quotes"),
             ("TTL 30s PUT 'a b' c", "the key begins with '"),
             ("IF VALUE \"a b\" PUT a 'hello world'", "the value keeps its quotes"),
-            ("put a b --force", "a line has no options"),
+            ("put a b --force", "a line takes no options"),
             ("TRACE REVERSE SCAN user:*", "SCAN user: takes"),
             ("scan 0", "no cursor"),
             ("GET a\u{200b}", "U+200B"),

@@ -1,5 +1,6 @@
 //! The interpreter of commands, for the prompt and for scripts: reads a line, runs its command and prints the answer.
 
+use std::cell::LazyCell;
 use std::io::{self, Write};
 use std::ops::ControlFlow;
 use std::time::Instant;
@@ -373,15 +374,12 @@ impl PromptInterpreter {
         let members = status::members(&self.client, leading.as_ref());
         self.printer.worst = self.printer.worst.max(status::verdict(&cluster_status, leading.as_ref()));
         let mut object = output::cluster_status_json(&cluster_status, leading.as_ref(), members.as_ref());
-        let next_step = leading
-            .is_none()
-            .then(|| quorum::next_step(&self.client, &storage::ask(&self.client, &cluster_status)))
-            .flatten();
+        let stored = LazyCell::new(|| storage::ask(&self.client, &cluster_status));
+        let next_step = leading.is_none().then(|| quorum::next_step(&self.client, &stored)).flatten();
         quorum::add_to(&mut object, next_step.as_ref());
         quorum::tell(next_step.as_ref());
         // A node sends the digest 0 to a user without the role monitor.
         if cluster_status.nodes.iter().any(|seen| seen.status.as_ref().is_ok_and(|status| status.digest == 0)) {
-            let stored = storage::ask(&self.client, &cluster_status);
             stored.tell_denial();
             let nodes = object["nodes"].as_array_mut().into_iter().flatten();
             nodes.filter(|_| stored.is_denied).for_each(storage::mark_withheld);
@@ -391,7 +389,6 @@ impl PromptInterpreter {
             Format::Text | Format::Raw => {
                 let style = Style::for_stdout();
                 if matches!(style, Style::Terminal) {
-                    let stored = storage::ask(&self.client, &cluster_status);
                     out.write_all(headline::line(&stored, leading.as_ref(), members.as_ref()).as_bytes())?;
                 }
                 out.write_all(status::table(&cluster_status, members.as_ref(), style).as_bytes())

@@ -8,59 +8,57 @@
 
 use raftkv_api::{Error, ErrorCode};
 use raftkv_base::parse_time;
-use raftkv_wire::{parse_line, take_word, without_modifiers};
+use raftkv_wire::{parse_line, take_word, without_mark, without_modifiers};
 
 use crate::output::print_error;
 
 /// A script gets no more warnings, because each line of a large export may have such a value.
 const WARNINGS_MAX: usize = 10;
-/// The options at the end of a value have fewer words.
-const TRAILING_WORDS_MAX: usize = 16;
-/// Word processors replace two hyphens by a dash.
-const DASHES: [char; 3] = ['-', '\u{2013}', '\u{2014}'];
+/// All options of a line have fewer words together.
+const OPTION_WORDS_MAX: usize = 16;
+/// Word processors replace hyphens by these characters.
+const DASHES: [char; 6] = ['-', '\u{2010}', '\u{2011}', '\u{2013}', '\u{2014}', '\u{2212}'];
 /// These verbs, and `PUT`, take a key or a prefix as their first argument.
 const VERBS_WITH_KEY: [&str; 10] =
     ["GET", "STAT", "DELETE", "ADD", "LIST", "SCAN", "COUNT", "HISTORY", "WATCH", "EXPIRY"];
 
-/// The options of `raftkv put` and `etcdctl put`, and the words before `PUT` that replace them. Some have no replacement.
-const SHELL_OPTIONS: &[(&str, &str)] = &[
-    ("if-absent if-not-exists nx", "IF ABSENT"),
-    ("if-exists xx", "IF EXISTS"),
-    ("if-value", "IF VALUE \"old\""),
-    ("if-revision", "IF REVISION 12"),
-    ("if-version", "IF VERSION 3"),
-    ("ttl ex expire", "TTL 30s"),
-    ("lease", "LEASE id"),
-    ("once", "@id:7"),
-    ("trace", "TRACE"),
-    ("server certs user password-file token-file timeout-ms json prev-kv ignore-value ignore-lease", ""),
+/// The words before `PUT` that do the job of an option. `None`: the line protocol has no such option.
+type Replacement = Option<String>;
+
+/// The phrases of a line and of Redis's `SET`, and their replacements. [`take_argument`] explains the words in capitals.
+/// A replacement keeps the user's sign, number and time, because people copy it.
+const PHRASES: &[(&str, Option<&str>)] = &[
+    ("if absent", Some("IF ABSENT")),
+    ("if not exists|exist", Some("IF ABSENT")),
+    ("nx", Some("IF ABSENT")),
+    ("if exists|exist", Some("IF EXISTS")),
+    ("xx", Some("IF EXISTS")),
+    ("if value SIGN VALUE", Some("IF VALUE {}\"old\"")),
+    ("ifeq VALUE", Some("IF VALUE \"old\"")),
+    ("if revision SIGN NUMBER", Some("IF REVISION {}")),
+    ("if version SIGN NUMBER", Some("IF VERSION {}")),
+    ("if created SIGN NUMBER", Some("IF CREATED {}")),
+    ("ttl|ex|expire|expiry TIME", Some("TTL {}")),
+    ("px NUMBER", Some("TTL {}ms")),
+    ("lease ID", Some("LEASE id")),
+    ("exat|pxat NUMBER", None),
+    ("keepttl", None),
 ];
 
-/// The phrases of a line and of Redis's `SET`, and their replacements. [`placeholder_length`] explains the words in capitals.
-const PHRASES: &[(&str, &str)] = &[
-    ("if absent", "IF ABSENT"),
-    ("if not exists", "IF ABSENT"),
-    ("nx", "IF ABSENT"),
-    ("if exists", "IF EXISTS"),
-    ("xx", "IF EXISTS"),
-    ("if value SIGN VALUE", "IF VALUE \"old\""),
-    ("ifeq VALUE", "IF VALUE \"old\""),
-    ("if revision SIGN NUMBER", "IF REVISION 12"),
-    ("if version SIGN NUMBER", "IF VERSION 3"),
-    ("if created SIGN NUMBER", "IF CREATED 5"),
-    ("ttl|ex|expire|expiry TIME", "TTL 30s"),
-    ("px TIME", "TTL 500ms"),
-    ("exat|pxat NUMBER", "TTL 30s"),
-    ("lease NUMBER", "LEASE id"),
-    ("keepttl", ""),
+/// The options of `raftkv put` and `etcdctl put` that form no phrase, or whose argument may be missing or faulty.
+const SHELL_OPTIONS: &[(&str, Option<&str>)] = &[
+    ("ttl ex expire", Some("TTL time")),
+    ("lease", Some("LEASE id")),
+    ("once", Some("@id:number")),
+    ("trace", Some("TRACE")),
+    ("server certs user password-file token-file timeout-ms json prev-kv ignore-value ignore-lease", None),
 ];
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct MisplacedOption {
     verb: &'static str,
     place: Place,
-    /// The words that belong before `PUT`. An empty one stands for an option that no line has.
-    replacements: Vec<&'static str>,
+    replacements: Vec<Replacement>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,7 +69,8 @@ enum Place {
 
 impl MisplacedOption {
     pub fn find(line: &[u8]) -> Option<MisplacedOption> {
-        let mut rest = without_modifiers(line)?;
+        // The lines of a transaction may be indented with tabs.
+        let mut rest = without_modifiers(without_mark(line).trim_ascii_start())?;
         let verb = take_word(&mut rest).ok()??;
         let arguments = rest;
         let key = take_word(&mut rest).ok()??;
@@ -86,7 +85,7 @@ impl MisplacedOption {
         let found = |place, replacements| Some(MisplacedOption { verb: "PUT", place, replacements });
         let arguments = String::from_utf8_lossy(arguments);
         if is_key_option {
-            return found(Place::Key, arguments.split_whitespace().filter_map(shell_option).collect());
+            return found(Place::Key, shell_options(&Vec::from_iter(arguments.split_whitespace())));
         }
         if let Some(replacements) = phrases_before_key(&arguments) {
             return found(Place::Key, replacements);
@@ -112,17 +111,18 @@ impl MisplacedOption {
     }
 
     fn advice(&self) -> String {
-        let mut words = self.replacements.clone();
-        words.dedup();
-        let right_form = if words.is_empty() || words.contains(&"") {
-            "a line has no such option, and HELP shows its forms".to_string()
-        } else {
-            format!("write {} PUT key value", words.join(" "))
+        let words: Option<Vec<&str>> = self.replacements.iter().map(Option::as_deref).collect();
+        let right_form = match words.filter(|words| !words.is_empty()) {
+            Some(words) => format!("write {} PUT key value", words.join(" ")),
+            None => "the line protocol has no such option, see HELP".to_string(),
         };
         match self.place {
             Place::Key if self.verb == "PUT" => format!("{right_form}; to mean that key, quote it: PUT \"key\" value"),
             Place::Key => format!("{right_form}; to mean that key, quote it: {} \"key\"", self.verb),
-            Place::Value => format!("{right_form}; to store these words, quote the value: PUT key \"all words\""),
+            Place::Value => format!(
+                "{right_form}; to store these words, quote the value: PUT key \"all words\", with \\\" for a quote and \\\\ for a \
+                 backslash"
+            ),
         }
     }
 }
@@ -145,35 +145,45 @@ impl OptionWarnings {
     }
 }
 
-/// `--name`, `-n`, or a known option with other dashes.
+/// `--`, `--name`, `-n`, or a known option with other dashes.
 pub fn looks_like_option(word: &str) -> bool {
-    let is_long = word.strip_prefix("--").is_some_and(|name| name.starts_with(char::is_alphabetic));
+    let is_long = word.strip_prefix("--").is_some_and(|name| name.chars().next().is_none_or(char::is_alphabetic));
     let is_short = matches!(word.as_bytes(), [b'-', letter] if letter.is_ascii_alphabetic());
-    is_long || is_short || shell_option(word).is_some()
+    is_long || is_short || shell_option(&[word]).is_some()
 }
 
-/// The replacement of a known option. Other options are common in values, as in `PUT command ls --all`.
-fn shell_option(word: &str) -> Option<&'static str> {
-    let name = word.strip_prefix(DASHES)?.trim_start_matches(DASHES);
-    let name = name.split('=').next()?.to_ascii_lowercase().replace('_', "-");
+/// Finds only known options. Others are common in values, as in `PUT command ls --all`.
+fn shell_options(words: &[&str]) -> Vec<Replacement> {
+    (0..words.len()).filter_map(|start| shell_option(&words[start..])).take(OPTION_WORDS_MAX).collect()
+}
+
+/// The option in the first of `words`.
+fn shell_option(words: &[&str]) -> Option<Replacement> {
+    let option = words[0].strip_prefix(DASHES)?.trim_start_matches(DASHES).trim_end_matches(';');
+    let (name, attached) = option.split_once('=').map_or((option, None), |(name, value)| (name, Some(value)));
+    let name = name.to_ascii_lowercase().replace(DASHES, "-").replace('_', "-");
+    let phrase = name.split('-').chain(attached).chain(words[1..].iter().copied());
+    if let Some((replacement, _)) = take_phrase(&Vec::from_iter(phrase.take(OPTION_WORDS_MAX))) {
+        return Some(replacement);
+    }
     let known = SHELL_OPTIONS.iter().find(|(names, _)| names.split(' ').any(|known| known == name));
     // A misspelt condition must not be lost either.
-    known.map(|(_, replacement)| *replacement).or(name.starts_with("if-").then_some(""))
+    known.map(|(_, replacement)| replacement.map(String::from)).or(name.starts_with("if-").then_some(None))
 }
 
 /// As in `PUT TTL 30s key value`. Without a key and a value after them, the words are the key and the value: `PUT ttl 30s`.
-fn phrases_before_key(arguments: &str) -> Option<Vec<&'static str>> {
-    let words: Vec<&str> = arguments.split_whitespace().take(TRAILING_WORDS_MAX).collect();
+fn phrases_before_key(arguments: &str) -> Option<Vec<Replacement>> {
+    let words: Vec<&str> = arguments.split_whitespace().take(OPTION_WORDS_MAX).collect();
     let (replacements, rest) = take_phrases(&words);
     (!replacements.is_empty() && rest.len() >= 2).then_some(replacements)
 }
 
 /// Finds a shell's option anywhere in the `value`, and a phrase at one of its ends. Prose may have a phrase in its middle.
-fn options_in_value(mut value: &[u8], key: &str) -> Option<Vec<&'static str>> {
+fn options_in_value(mut value: &[u8], key: &str) -> Option<Vec<Replacement>> {
     let is_quoted = value.trim_ascii_start().starts_with(b"\"") && take_word(&mut value).is_ok();
     let value = String::from_utf8_lossy(value);
     let words: Vec<&str> = value.split_whitespace().collect();
-    let mut replacements: Vec<&str> = words.iter().copied().filter_map(shell_option).collect();
+    let mut replacements = shell_options(&words);
     // A single word, such as XX, is the value.
     if is_quoted || words.len() > 1 {
         let leading = Some(take_phrases(&words).0).filter(|phrases| !phrases.is_empty());
@@ -182,22 +192,25 @@ fn options_in_value(mut value: &[u8], key: &str) -> Option<Vec<&'static str>> {
     (!replacements.is_empty()).then_some(replacements)
 }
 
-fn trailing_phrases(words: &[&str], key: &str) -> Option<Vec<&'static str>> {
-    (words.len().saturating_sub(TRAILING_WORDS_MAX)..words.len()).find_map(|start| {
+/// Also finds the phrases before a comment or a semicolon, and in the form `ttl=30s`.
+fn trailing_phrases(words: &[&str], key: &str) -> Option<Vec<Replacement>> {
+    let end = words.iter().rposition(|word| word.starts_with('#')).filter(|end| *end > 1).unwrap_or(words.len());
+    let last_words = words[end.saturating_sub(OPTION_WORDS_MAX)..end].iter().map(|word| word.trim_end_matches(';'));
+    let parts = last_words.flat_map(|word| word.splitn(if word.starts_with(char::is_alphabetic) { 2 } else { 1 }, '='));
+    let words = Vec::from_iter(parts.filter(|part| !part.is_empty()));
+    (0..words.len()).find_map(|start| {
         let (replacements, rest) = take_phrases(&words[start..]);
         // A transaction's condition ends with its key, and Redis's options may end with GET.
-        let is_at_end =
-            matches!(rest, []) || matches!(rest, [last] if *last == key || last.eq_ignore_ascii_case("get"));
+        let is_at_end = rest.is_empty() || matches!(rest, [last] if *last == key || last.eq_ignore_ascii_case("get"));
         (!replacements.is_empty() && is_at_end).then_some(replacements)
     })
 }
 
 /// Returns the replacements of the phrases at the start of `words`, and the remaining words.
-fn take_phrases<'a>(mut words: &'a [&'a str]) -> (Vec<&'static str>, &'a [&'a str]) {
+fn take_phrases<'a>(mut words: &'a [&'a str]) -> (Vec<Replacement>, &'a [&'a str]) {
     let mut replacements = Vec::new();
-    while replacements.len() < TRAILING_WORDS_MAX
-        && let Some((replacement, rest)) =
-            PHRASES.iter().find_map(|(phrase, replacement)| Some((*replacement, after_phrase(phrase, words)?)))
+    while replacements.len() < OPTION_WORDS_MAX
+        && let Some((replacement, rest)) = take_phrase(words)
     {
         replacements.push(replacement);
         words = rest;
@@ -205,26 +218,47 @@ fn take_phrases<'a>(mut words: &'a [&'a str]) -> (Vec<&'static str>, &'a [&'a st
     (replacements, words)
 }
 
-fn after_phrase<'a>(phrase: &str, words: &'a [&'a str]) -> Option<&'a [&'a str]> {
-    phrase.split(' ').try_fold(words, |words, part| {
-        let first = words.first()?;
-        if part.starts_with(char::is_uppercase) {
-            return words.get(placeholder_length(part, words)?..);
+fn take_phrase<'a>(words: &'a [&'a str]) -> Option<(Replacement, &'a [&'a str])> {
+    PHRASES.iter().find_map(|(phrase, replacement)| {
+        let (mut rest, mut arguments) = (words, String::new());
+        for part in phrase.split(' ') {
+            let first = rest.first()?;
+            let (length, shown) = if part.starts_with(char::is_uppercase) {
+                take_argument(part, rest)?
+            } else {
+                part.split('|').any(|keyword| first.eq_ignore_ascii_case(keyword)).then(|| (1, String::new()))?
+            };
+            arguments += &shown;
+            rest = &rest[length..];
         }
-        part.split('|').any(|keyword| first.eq_ignore_ascii_case(keyword)).then_some(&words[1..])
+        Some((replacement.map(|template| template.replace("{}", &arguments)), rest))
     })
 }
 
-/// How many of the first `words` the placeholder stands for. `words` is not empty.
-fn placeholder_length(placeholder: &str, words: &[&str]) -> Option<usize> {
-    let is_number = words[0].bytes().all(|byte| byte.is_ascii_digit());
+/// How many of the first `words` the placeholder stands for, and their text in a message. `words` is not empty.
+fn take_argument(placeholder: &str, words: &[&str]) -> Option<(usize, String)> {
+    let first = words[0];
+    let is_number = first.parse::<u64>().is_ok();
     match placeholder {
-        "SIGN" => Some(usize::from(["=", "!=", "<", ">"].contains(&words[0]))),
-        "VALUE" if words[0].starts_with('"') => words.iter().position(|word| word.ends_with('"')).map(|last| last + 1),
-        "VALUE" => Some(1),
-        "TIME" if is_number && words.len() > 1 && parse_time(&words[..2].concat()).is_some() => Some(2),
-        "TIME" => (is_number || parse_time(words[0]).is_some()).then_some(1),
-        _ => is_number.then_some(1),
+        "SIGN" if ["=", "!=", "<", ">"].contains(&first) => Some((1, format!("{first} "))),
+        "SIGN" => Some((0, String::new())),
+        "VALUE" if first.starts_with(['"', '\'']) => {
+            let last = words.iter().position(|word| word.ends_with(&first[..1]))?;
+            Some((last + 1, String::new()))
+        }
+        "VALUE" => Some((1, String::new())),
+        "ID" => {
+            let is_hexadecimal =
+                u64::from_str_radix(first, 16).is_ok() && first.contains(|it: char| it.is_ascii_digit());
+            (is_number || is_hexadecimal).then(|| (1, String::new()))
+        }
+        "NUMBER" => is_number.then(|| (1, first.to_string())),
+        "TIME" if !is_number => parse_time(first).map(|_| (1, first.to_string())),
+        "TIME" => {
+            let with_unit = words.get(..2).map(<[&str]>::concat).filter(|time| parse_time(time).is_some());
+            Some(with_unit.map_or_else(|| (1, format!("{first}s")), |time| (2, time)))
+        }
+        _ => unreachable!("PHRASES has no placeholder {placeholder}"),
     }
 }
 
@@ -243,19 +277,26 @@ mod tests {
             ("put owner --IF-ABSENT bob", "IF ABSENT"),
             ("put owner \"bob b\" --if-absent", "IF ABSENT"),
             ("put owner bob\u{a0}\u{2014}if-absent", "IF ABSENT"),
-            ("put owner bob --if-value=ada --ttl 5m", "IF VALUE \"old\" TTL 30s"),
+            ("put owner bob --if-value=ada --ttl 5m", "IF VALUE \"old\" TTL 5m"),
             ("put k v -ttl 30s", "TTL 30s"),
             ("put k v --lease=7", "LEASE id"),
             ("PUT k v TTL 30s", "TTL 30s"),
-            ("PUT k v\tttl 30 seconds ", "TTL 30s"),
+            ("PUT k v\tttl 30 seconds ", "TTL 30seconds"),
             ("PUT k TTL 30s v", "TTL 30s"),
             ("PUT k v IF ABSENT", "IF ABSENT"),
             ("PUT k v IF ABSENT k", "IF ABSENT"),
             ("PUT k v IF VALUE \"a b\"", "IF VALUE \"old\""),
-            ("PUT k v IF REVISION < 12", "IF REVISION 12"),
+            ("PUT k v IF REVISION < 12", "IF REVISION < 12"),
             ("PUT k \"v\" NX", "IF ABSENT"),
             ("PUT k v EX 30", "TTL 30s"),
-            ("PUT k v nx px 3000 get", "IF ABSENT TTL 500ms"),
+            ("PUT k v nx px 3000 get", "IF ABSENT TTL 3000ms"),
+            ("PUT k v EX 60 NX; # a lock", "TTL 60s IF ABSENT"),
+            ("PUT k v ttl=1h;", "TTL 1h"),
+            ("PUT k v IF VERSION=3", "IF VERSION 3"),
+            ("PUT k v IF VALUE != 'a b'", "IF VALUE != \"old\""),
+            ("PUT k v LEASE 694d77aa9e38260f", "LEASE id"),
+            ("PUT k v --ttl", "TTL time"),
+            ("\tPUT k v \u{2011}\u{2011}if\u{2011}absent", "IF ABSENT"),
             ("TRACE IF EXISTS PUT k v TTL 30s", "TTL 30s"),
             ("\u{feff}TTL 30s PUT k v --if-absent", "IF ABSENT"),
         ] {
@@ -275,6 +316,7 @@ mod tests {
             ("PUT IF ABSENT owner bob", "write IF ABSENT PUT key value"),
             ("PUT TTL 30s a b", "write TTL 30s PUT key value"),
             ("put --force a b", "no such option"),
+            ("put -- a b", "no such option"),
             ("put -e a b", "no such option"),
             ("RANGE DELETE --prefix user/", "DELETE \"key\""),
             ("any list --values", "LIST \"key\""),
@@ -304,6 +346,8 @@ mod tests {
             "PUT note delete it if exists and is old",
             "PUT note my ex wife",
             "PUT -5 -7",
+            "PUT conf ttl=30",
+            "PUT rule - -",
             "IF ABSENT TTL 30s PUT k v",
             "LOGIN --ttl 30s",
             "GET --prefix a",

@@ -73,11 +73,7 @@ impl LineReader {
         let follows_unknown = std::mem::replace(&mut self.follows_unknown, is_unknown);
         let is_traced = matches!(parsed, Ok(LineCommand::Traced(_)));
         let (id, refusal) = match parsed {
-            Err(error) if follows_unknown => match self.refuse_bare_transaction(line) {
-                Some(refusal) => return Err(refusal),
-                None if means_to_begin(line) => (None, Some((0, error))),
-                None => return Err(error),
-            },
+            Err(_) if follows_unknown && is_condition(line) => return Err(self.refuse_bare_transaction()),
             Ok(LineCommand::Begin { id }) => (id, None),
             Ok(LineCommand::Traced(command)) => match *command {
                 LineCommand::Begin { id } => (id, None),
@@ -90,14 +86,11 @@ impl LineReader {
         Ok(LineCommand::Begin { id })
     }
 
-    /// If `line` is a condition outside a transaction, no line runs up to `COMMIT` or `ABORT`. Returns the error of that line.
-    pub fn refuse_bare_transaction(&mut self, line: &[u8]) -> Option<Error> {
-        if self.open.is_some() || !is_condition(without_mark(line)) {
-            return None;
-        }
+    /// Call this after a condition outside a transaction: no line then runs up to `COMMIT` or `ABORT`. Returns the error of that line.
+    pub fn refuse_bare_transaction(&mut self) -> Error {
         let refusal = Some((0, bad_arguments("a transaction must begin with the word TXN")));
         self.open = Some(Box::new(OpenTransaction { refusal, lines: 1, ..OpenTransaction::default() }));
-        Some(bad_arguments("this condition has no TXN before it, so no line runs up to COMMIT or ABORT"))
+        bad_arguments("this condition has no TXN before it, so no line runs up to COMMIT or ABORT")
     }
 
     /// A line was lost. An open transaction must not run without it. Returns the first error of that transaction.
