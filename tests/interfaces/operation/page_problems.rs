@@ -54,7 +54,7 @@ fn the_page_shows_a_full_cluster_as_one_problem() {
     let mut talk = netcat(&site.cluster, leader);
     let is_refused = |key| talk.say(&format!("PUT k{key} {}", "v".repeat(50_000))).line().contains("no_space");
     assert!((0..100).any(is_refused));
-    browser.shows("#headline", "Serving reads and deletes; puts are refused");
+    browser.shows("#headline", "Serving reads and deletes; puts can fail");
     browser.shows("#state", "Partly serving");
     browser.shows("#nodes > :nth-child(3)", "disk free");
     await_titles(&browser, json!(["Data at or near their limit"]));

@@ -135,7 +135,10 @@ fn voter_states(answers: &Answers<'_>, problems: &OwnProblems) -> Vec<VoterState
         return Vec::new();
     };
     let is_absent = |id| leader.peers.iter().any(|it| it.id == id && (!it.down_because.is_empty() || !it.counted));
-    let state = |id| with_own(id, if is_absent(id) { VoterState::Absent } else { VoterState::Working });
+    // This leader has sent no list, so it may have lost its followers while the command waited for their answers.
+    let is_silent = |id| answers.nodes.iter().any(|node| node.id == Some(id) && node.status.is_err());
+    let state =
+        |id| with_own(id, if is_absent(id) || is_silent(id) { VoterState::Absent } else { VoterState::Working });
     voters_known_to(leader, stored).into_iter().map(state).collect()
 }
 
@@ -170,7 +173,7 @@ fn with_leader(answers: &Answers<'_>, problems: &OwnProblems) -> Headline {
         return Headline::new(Limited, "Not serving writes; the log is stalled");
     }
     if problems.has(ProblemKind::NoSpace) {
-        return Headline::new(Limited, "Serving reads and deletes; puts are refused for lack of space");
+        return Headline::new(Limited, "Serving reads and deletes; puts can fail for lack of space");
     }
     if problems.has(ProblemKind::AuthenticationPending) {
         return Headline::new(Limited, "Not serving all users; a node admits only root until authentication is on");

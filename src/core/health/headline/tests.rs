@@ -122,7 +122,7 @@ fn a_learner_neither_adds_nor_takes_tolerance() {
 
 #[test]
 fn a_leader_does_not_prove_that_writes_work() {
-    let refused = "Serving reads and deletes; puts are refused for lack of space";
+    let refused = "Serving reads and deletes; puts can fail for lack of space";
     voters(3).reporting(2, Kind::NoSpace).seen_by(2).says(Limited, refused);
     let full = || voters(3).without(3).listing(2, Kind::DiskFull);
     full().says(Limited, "Not serving writes; too few voters have disk space");
@@ -169,4 +169,20 @@ fn older_nodes_get_a_line_without_their_codes_and_lists() {
     older.nodes[0].0.problems.push("its disk is full".into());
     older.says(Unknown, "The cluster has a leader, but its problems may affect clients");
     older.seen_by(2).says(Serving, "Serving; the cluster has a leader");
+}
+
+#[test]
+fn a_leader_s_early_status_does_not_outweigh_the_silence_of_its_followers() {
+    let cluster = voters(3);
+    let (leader, stored) = &cluster.nodes[0];
+    let storage = StorageAnswer::Report(stored.as_ref().unwrap());
+    let mut nodes = vec![AskedNode { id: Some(id(1)), address: "h:1", status: Ok(leader), storage }];
+    nodes.extend([2, 3].map(|number| AskedNode {
+        id: Some(id(number)),
+        address: "h:1",
+        status: Err("no answer in time".into()),
+        storage: StorageAnswer::Unavailable,
+    }));
+    let headline = Headline::from_answers(&Answers { nodes, leader: Some(id(1)), members: None });
+    assert_eq!(headline, Headline::new(NotServing, "Not serving at node 1; it reaches only 1 of 3 voters"));
 }
