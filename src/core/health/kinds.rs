@@ -163,7 +163,7 @@ kinds! {
         "Delete keys, or raise the limit.";
     HistoryNearLimit: "history_near_limit", Warning, [], AtSource,
         "The leader must drop revisions that no client has compacted.",
-        "Compact more often, or give the members more room. If no client compacts any more, give raftkv node --history-seconds.";
+        "Compact more often, or give the members more memory or disk space. If no client compacts any more, give raftkv node --history-seconds.";
 
     // The members.
     WrongCluster: "wrong_cluster", Critical, [Unready, NoVote], OnChange,

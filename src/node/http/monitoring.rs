@@ -151,7 +151,7 @@ pub fn node(request: &HttpRequest, site: &Site) -> Handled {
 pub fn next_step() -> Handled {
     with_facts(|status, stored, _| {
         if status.leader.is_some() {
-            return respond_with_step(None);
+            return respond_with_step(None, None);
         }
         let facts = stored.and_then(|stored| stored.quorum.clone());
         let own = NodeAnswer::Status { status: Box::new(status.clone()), facts, address: None };
@@ -162,7 +162,13 @@ pub fn next_step() -> Handled {
 
 /// Asks the `unasked` members one after the other.
 fn ask_for_next_step(mut unasked: Vec<NodeId>, mut answers: Vec<NodeAnswer>) -> Handled {
-    let Some(node) = unasked.pop() else { return respond_with_step(NextStep::choose(&answers)) };
+    let Some(node) = unasked.pop() else {
+        let refusal = match answers.first() {
+            Some(NodeAnswer::Status { status: own, .. }) => Advice::about_refusals(own),
+            _ => None,
+        };
+        return respond_with_step(NextStep::choose(&answers), refusal);
+    };
     ask(Request::OfMember { node, question: MemberRequest::Status }, move |status, _| {
         let Ok(Outcome::Status(status)) = status else { return ask_for_next_step(unasked, answers) };
         ask(Request::OfMember { node, question: MemberRequest::Storage }, move |stored, _| {
@@ -173,8 +179,9 @@ fn ask_for_next_step(mut unasked: Vec<NodeId>, mut answers: Vec<NodeAnswer>) -> 
     })
 }
 
-fn respond_with_step(step: Option<NextStep>) -> Handled {
-    let advice = advice_json(step.as_ref().map(Advice::from_next_step).as_slice());
+/// The page shows the advice about a `refusal` in place of the step.
+fn respond_with_step(step: Option<NextStep>, refusal: Option<Advice>) -> Handled {
+    let advice = advice_json(refusal.or_else(|| step.as_ref().map(Advice::from_next_step)).as_slice());
     let next_step = step.as_ref().map(raftkv_json::next_step_json);
     respond(HttpResponse::json(200, &json!({ "next_step": next_step, "advice": advice })))
 }

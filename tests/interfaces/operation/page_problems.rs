@@ -88,3 +88,22 @@ fn a_copied_command_runs_and_a_refresh_keeps_its_button() {
     assert_eq!(pasted, selected);
     site.succeed(&format!("{}; raftkv put \"<i>it's 2\" v", pasted.as_str().unwrap()));
 }
+
+#[test]
+fn the_pages_lead_through_the_second_half_of_a_recovery() {
+    require!("chromedriver", "curl");
+    let mut site = Site::prepare(2).start(&[]);
+    site.cluster.kill(1);
+    site.cluster.kill(2);
+    site.succeed(&format!("raftkv recover --new-cluster --yes --data-dir '{}'", site.cluster.data_dir(1).display()));
+    std::fs::remove_dir_all(site.cluster.data_dir(2)).unwrap();
+    site.cluster.start_all();
+
+    let survivor = Browser::open(&format!("http://{}/", site.http(1)), &site.path("profile1"));
+    survivor.shows("#notices", "Fewer than three nodes tolerate no failure");
+    drop(survivor);
+    let empty = Browser::open(&format!("http://{}/", site.http(2)), &site.path("profile2"));
+    await_titles(&empty, json!(["This node is refused"]));
+    empty.shows("#problems li", "raftkv member add");
+    empty.shows("#nodes", "refuses this node");
+}

@@ -11,11 +11,12 @@
 mod procedures;
 
 use raftkv_api::health::ProblemReport;
+use raftkv_api::sentences::PEER_REFUSES;
 use raftkv_api::{MemberList, Status};
 use raftkv_base::NodeId;
 
 use crate::ProblemKind;
-use crate::next_step::NextStep;
+use crate::next_step::{NextStep, has_data};
 
 /// Released messages name these former pages of the manual. The page shows the section that has their content now.
 const FORMER_PAGES: [(&str, &str); 2] =
@@ -102,6 +103,15 @@ impl Advice {
         advice
     }
 
+    /// For an empty node whose peers run, but refuse it. Its own next step would be to start them, or to recover the cluster.
+    pub fn about_refusals(status: &Status) -> Option<Advice> {
+        let refusing = status.peers.iter().find(|peer| peer.down_because.starts_with(PEER_REFUSES))?;
+        let message = format!("node {} runs, but {}", refusing.id, refusing.down_because);
+        let steps = procedures::of_refused_node();
+        let title = "this node is refused".to_string();
+        (!has_data(status)).then(|| Advice { is_firsthand: true, title, steps, ..Advice::without_leader(&message) })
+    }
+
     fn new(kind: ProblemKind, node: Option<NodeId>, message: &str) -> Advice {
         let kind = match kind {
             ProblemKind::MemberStateDiffers => ProblemKind::StateDiffers,
@@ -149,12 +159,28 @@ mod tests {
 
     use super::*;
     use crate::Problem;
+    use crate::next_step::Survivor;
     use crate::testing::id;
 
     #[test]
-    fn each_kind_ends_with_its_section_and_has_no_command_in_its_prose() {
-        for kind in ProblemKind::ALL {
-            let steps = Advice::new(*kind, None, "").steps;
+    fn each_procedure_ends_with_its_section_and_has_no_command_in_its_prose() {
+        let (nodes, last) = (|| vec![id(2)], raftkv_base::LogIndex(4));
+        let survivor =
+            Survivor { id: id(1), address: "h:1".into(), last, runs_as_etcd: false, other_candidates: nodes() };
+        let next_steps = [
+            NextStep::Start { missing: nodes(), lost: nodes(), newest: None },
+            NextStep::Start { missing: nodes(), lost: nodes(), newest: Some(id(1)) },
+            NextStep::ChangeDirectories { successors: [(id(2), raftkv_base::InstanceId(7))].into(), missing: nodes() },
+            NextStep::CheckNodes { nodes: nodes(), lost: nodes() },
+            NextStep::CheckNetwork { pairs: vec![(id(1), id(2))] },
+            NextStep::Recover { lost: nodes(), survivor },
+            NextStep::SeparateClusters,
+            NextStep::ChooseHistory { nodes: nodes() },
+            NextStep::AwaitFormation,
+            NextStep::AwaitElection,
+        ];
+        let of_kinds = ProblemKind::ALL.iter().map(|kind| Advice::new(*kind, None, ""));
+        for Advice { steps, .. } in of_kinds.chain(next_steps.iter().map(Advice::from_next_step)) {
             let last = steps.last().unwrap().command;
             assert!(matches!(last, Some(ShellCommand::Runnable(it)) if it.contains(" manual ") && it.contains('#')));
             assert!(steps.iter().all(|step| !step.text.contains("raftkv ")), "{steps:?}");

@@ -118,7 +118,7 @@ pub fn of_kind(kind: ProblemKind) -> (&'static str, Vec<Step>) {
             say(
                 "Unless you have removed the node, restart it with the directory that the cluster knows. Never use an older copy.",
             ),
-            say("If that directory is lost, let the node rejoin. Its message says how, or that it does so already."),
+            say("If that directory is lost, restart the node with --auto-rejoin. If it has that option, wait."),
             say("Stop no other member meanwhile."),
         ],
         DiskFull | DiskNearlyFull => vec![
@@ -139,7 +139,7 @@ pub fn of_kind(kind: ProblemKind) -> (&'static str, Vec<Step>) {
         }
         DiskStalled => vec![say("Check the disk, and keep the other nodes running.")],
         LogStalled => vec![say("Check the disks of all nodes, and the network.")],
-        HistoryNearLimit => vec![say("Compact more often, or give the members more room.")],
+        HistoryNearLimit => vec![say("Compact more often, or give the members more memory or disk space.")],
         WrongCluster => vec![say("Stop the node.")],
         JoinBlocked => vec![run("Do what the list of members says:", "raftkv member list")],
         CertificateExpires => vec![say("Renew the certificate.")],
@@ -149,6 +149,12 @@ pub fn of_kind(kind: ProblemKind) -> (&'static str, Vec<Step>) {
     };
     steps.push(read(section));
     (title, steps)
+}
+
+pub fn of_refused_node() -> Vec<Step> {
+    let text = "If this node is to join their cluster, add it with its id and its address:".into();
+    let add = Step { text, command: Some(ShellCommand::Template("raftkv member add ID=HOST:PORT")) };
+    vec![add, say("Otherwise correct the option that the message names."), ask_all_nodes(), read(NEW_NODE)]
 }
 
 fn ask_all_nodes() -> Step {

@@ -36,7 +36,7 @@ function showStale(label, ...problems) {
  * @param {string} message
  * @returns {Problem}
  */
-function ownProblem(title, message) {
+function pageProblem(title, message) {
   const steps = [
     { text: "Open the page of another node. This page keeps trying." },
     { text: "Ask all nodes:", command: "raftkv status" },
@@ -70,8 +70,8 @@ function forget() {
 
 /** @param {unknown} error */
 function showError(error) {
-  if (isRateLimited(error)) return showStale("Not current", ownProblem("This page polls more slowly", describe(error)));
-  showStale("Not connected", ownProblem("No status from this node", describe(error)));
+  if (isRateLimited(error)) return showStale("Not current", pageProblem("This page polls more slowly", describe(error)));
+  showStale("Not connected", pageProblem("No status from this node", describe(error)));
 }
 
 /**
@@ -83,7 +83,7 @@ async function warnIfSlow(work) {
   const timer = setInterval(() => {
     waitedMs += WAIT_STEP_MS;
     if (waitedMs !== ANSWER_AWAITED_MS) return;
-    showStale("Not current", ownProblem("This node is slow to answer", "The figures below are out of date"));
+    showStale("Not current", pageProblem("This node is slow to answer", "The figures below are out of date"));
   }, WAIT_STEP_MS);
   try {
     await work();

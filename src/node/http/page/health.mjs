@@ -194,6 +194,10 @@ export function noticesOf(cluster) {
     for (const { message } of notices) reporters.set(message, [...(reporters.get(message) ?? []), id]);
   }
   const notices = [...reporters].map(([message, ids]) => `${nodeNames(ids)}: ${message}`);
+  // After a recovery or a restore, the cluster serves clients before it is whole.
+  if (status.members && status.members.length < 3) {
+    notices.push("Fewer than three nodes tolerate no failure. To add nodes, see raftkv manual members#add-a-node");
+  }
   const { last, continuous, hasAllReports } = backupsOf(cluster);
   if (continuous?.running || !hasAllReports) return notices;
   const ageMs = last ? activity.now_ms - last.ended_ms : 0;

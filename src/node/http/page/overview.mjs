@@ -9,6 +9,12 @@ import { showClientsAndSlowRequests } from "./slow.mjs";
 // An outage that a node notices this soon after its own start may be older.
 const FIRST_CONTACT_MS = 5000;
 
+/**
+ * A peer that refuses this node is running. The words are those of `PEER_REFUSES`, which released programs rely on too.
+ * @param {string | null | undefined} downBecause
+ */
+const isRefusal = (downBecause) => Boolean(downBecause?.startsWith("it refuses"));
+
 /** @param {Cluster} cluster */
 export function showOverview(cluster) {
   const { status, activity } = cluster;
@@ -100,6 +106,7 @@ function compatibilityFacts(storage) {
  * @param {Cluster} cluster
  */
 function roleBadge({ id, role, problem, downBecause }, { status }) {
+  if (isRefusal(downBecause)) return element("b", { class: "badge bad" }, "refuses this node");
   if (downBecause || problem) return element("b", { class: "badge bad" }, downBecause ? "down" : "problem");
   if (id === status.leader?.id) return element("b", { class: "badge blue" }, "leader");
   return element("b", { class: "badge dim" }, role === "voter" ? "follower" : role);
@@ -123,7 +130,7 @@ function nodeCard(member, cluster) {
   if (report && !downBecause) lines.push(...reportLines(report));
   if (ownProblems.length) lines.push(ownProblems.length === 1 ? "reports a problem" : "reports problems");
   card.append(...lines.map((line) => element("p", { class: "note" }, line)));
-  if (downSinceMs) {
+  if (downSinceMs && !isRefusal(downBecause)) {
     const { now_ms, started_ms } = cluster.activity;
     const since = downSinceMs - started_ms < FIRST_CONTACT_MS ? "Down since at least" : "Down since";
     card.append(element("p", { class: "bad" }, `${since} ${moment(downSinceMs)} (${duration(now_ms - downSinceMs)})`));
