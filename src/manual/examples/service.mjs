@@ -24,10 +24,9 @@ let currentNode = 0;
 const stopping = new AbortController();
 
 class RequestError extends Error {
-  /** Also moves to the next node. @param {number} node @param {string} message @param {number} [status] */
-  constructor(node, message, status) {
+  /** Also moves to the next node. @param {number} node @param {string} message */
+  constructor(node, message) {
     super(`${nodes[node]}: ${message}`);
-    this.status = status;
     currentNode = (node + 1) % nodes.length;
   }
 }
@@ -56,18 +55,16 @@ async function* request(node, path, body, timeout) {
   const options = { method: body ? "POST" : "GET", headers, timeout, ca, cert, key };
   const outgoing = (certs ? https : http).request(`${certs ? "https" : "http"}://${nodes[node]}${path}`, options);
   outgoing.on("timeout", () => outgoing.destroy(new Error("timed out")));
-  let status;
   try {
     /** @type {http.IncomingMessage} */
     const response = await new Promise((resolve, reject) => {
       outgoing.on("response", resolve).on("error", reject).end(JSON.stringify(body));
     });
-    status = response.statusCode;
     response.setEncoding("utf8");
-    if (status !== 200) throw new Error((await response.toArray()).join("").trim());
+    if (response.statusCode !== 200) throw new Error((await response.toArray()).join("").trim());
     yield* response;
   } catch (error) {
-    throw new RequestError(node, String(error), status);
+    throw new RequestError(node, String(error));
   }
 }
 
@@ -98,7 +95,7 @@ async function read(prefix) {
 }
 
 /**
- * Yields each later revision with all its changes, so the caller never sees half of a transaction.
+ * Yields all changes of each later revision together, so the caller never sees half of a transaction.
  * @param {string} prefix @param {number} after
  */
 async function* watch(prefix, after) {
@@ -111,10 +108,11 @@ async function* watch(prefix, after) {
     for (const event of events) {
       const lines = event.split("\n");
       const data = lines.find((line) => line.startsWith("data: "));
-      const id = lines.find((line) => line.startsWith("id: "));
+      // Only the last event of a revision has an id.
+      const isComplete = lines.some((line) => line.startsWith("id: "));
       if (data) changes.push(JSON.parse(data.slice("data: ".length)));
-      if (id) {
-        yield { revision: Number(id.slice("id: ".length)), changes };
+      if (isComplete && changes.length > 0) {
+        yield changes;
         changes = [];
       }
     }
@@ -127,33 +125,28 @@ function applyConfiguration(values) {
   console.log(`configuration: ${JSON.stringify(Object.fromEntries([...values].sort()))}`);
 }
 
-/** @param {(value: void) => void} onLoaded */
+/**
+ * Reads all keys again after each broken watch, because a compaction or a new cluster may lack the next revision.
+ * @param {(value: void) => void} onLoaded
+ */
 async function followConfiguration(onLoaded) {
-  let revision;
-  let values = new Map();
   while (true) {
     try {
-      if (revision === undefined) {
-        const listing = await read(CONFIG_PREFIX);
-        revision = listing.revision;
-        // A key or a value that is not UTF-8 arrives as { hex: ... }.
-        values = new Map(listing.pairs.map((pair) => [pair.key.hex ?? pair.key, pair.value]));
-        applyConfiguration(new Map(values));
-        onLoaded();
-      }
-      // The watch starts right after the last known revision, so it misses no change, at any node.
-      for await (const update of watch(CONFIG_PREFIX, revision)) {
-        revision = update.revision;
-        for (const change of update.changes) {
+      const { revision, pairs } = await read(CONFIG_PREFIX);
+      // A key or a value that is not UTF-8 arrives as { hex: ... }.
+      const values = new Map(pairs.map((pair) => [pair.key.hex ?? pair.key, pair.value]));
+      applyConfiguration(new Map(values));
+      onLoaded();
+      // The watch starts right after the revision of the read, so it misses no change.
+      for await (const changes of watch(CONFIG_PREFIX, revision)) {
+        for (const change of changes) {
           const name = change.key.hex ?? change.key;
           if (change.event === "PUT") values.set(name, change.value);
           else values.delete(name);
         }
-        if (update.changes.length > 0) applyConfiguration(new Map(values));
+        applyConfiguration(new Map(values));
       }
     } catch (error) {
-      // With 410, compaction has dropped the next revision, so read all keys again.
-      if (error instanceof RequestError && error.status === 410) revision = undefined;
       await tolerateFailure(error);
     }
   }

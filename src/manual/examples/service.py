@@ -26,9 +26,7 @@ WATCH_TIMEOUT_S = 25
 
 
 class RequestError(Exception):
-    def __init__(self, message: str, status: int | None = None) -> None:
-        super().__init__(message)
-        self.status = status
+    pass
 
 
 @contextmanager
@@ -68,17 +66,15 @@ class Client:
         connection = HTTPConnection(self.nodes[index], timeout=timeout_s)
         if self.tls:
             connection = HTTPSConnection(self.nodes[index], timeout=timeout_s, context=self.tls)
-        status = None
         try:
             connection.request("POST" if body else "GET", path, json.dumps(body) if body else None, self.headers)
             with connection.getresponse() as response:
-                status = response.status
-                if status != 200:
+                if response.status != 200:
                     raise HTTPException(response.read().decode().strip())
                 yield response
         except (OSError, HTTPException, json.JSONDecodeError) as error:
             self.current = (index + 1) % len(self.nodes)
-            raise RequestError(f"{self.nodes[index]}: {error}", status) from error
+            raise RequestError(f"{self.nodes[index]}: {error}") from error
         finally:
             connection.close()
 
@@ -99,20 +95,21 @@ class Client:
             pairs += page["pairs"]
         return page["revision"], pairs
 
-    def watch(self, prefix: str, after: int) -> Iterator[tuple[int, list[Any]]]:
-        """Yields each later revision with all its changes, so the caller never sees half of a transaction."""
+    def watch(self, prefix: str, after: int) -> Iterator[list[Any]]:
+        """Yields all changes of each later revision together, so the caller never sees half of a transaction."""
         with self.request(f"/v1/watch?prefix={prefix}&from={after + 1}", None, WATCH_TIMEOUT_S) as response:
             changes = []
-            revision = None
+            is_complete = False
             while (line := response.readline()).endswith(b"\n"):
                 if line.startswith(b"data: "):
                     changes.append(json.loads(line.removeprefix(b"data: ")))
-                elif line.startswith(b"id: "):
-                    revision = int(line.removeprefix(b"id: "))
-                elif line == b"\n" and revision is not None:
-                    yield revision, changes
+                elif line.startswith(b"id: "):  # Only the last event of a revision has an id.
+                    is_complete = True
+                elif line == b"\n" and is_complete:
+                    if changes:
+                        yield changes
                     changes = []
-                    revision = None
+                    is_complete = False
             raise HTTPException("the watch has ended")
 
 
@@ -122,29 +119,22 @@ def apply_configuration(values: dict[str, Any]) -> None:
 
 
 def follow_configuration(client: Client, loaded: threading.Event) -> None:
-    revision = None
+    """Reads all keys again after each broken watch, because a compaction or a new cluster may lack the next revision."""
     while True:
         with tolerate_failure():
-            if revision is None:
-                revision, pairs = client.read(CONFIG_PREFIX)
-                # A key or a value that is not UTF-8 arrives as {"hex": ...}.
-                values = {str(pair["key"]): pair["value"] for pair in pairs}
+            revision, pairs = client.read(CONFIG_PREFIX)
+            # A key or a value that is not UTF-8 arrives as {"hex": ...}.
+            values = {str(pair["key"]): pair["value"] for pair in pairs}
+            apply_configuration(dict(values))
+            loaded.set()
+            # The watch starts right after the revision of the read, so it misses no change.
+            for changes in client.watch(CONFIG_PREFIX, after=revision):
+                for change in changes:
+                    if change["event"] == "PUT":
+                        values[str(change["key"])] = change["value"]
+                    else:
+                        del values[str(change["key"])]
                 apply_configuration(dict(values))
-                loaded.set()
-            try:
-                # The watch starts right after the last known revision, so it misses no change, at any node.
-                for revision, changes in client.watch(CONFIG_PREFIX, after=revision):
-                    for change in changes:
-                        if change["event"] == "PUT":
-                            values[str(change["key"])] = change["value"]
-                        else:
-                            del values[str(change["key"])]
-                    if changes:
-                        apply_configuration(dict(values))
-            except RequestError as error:
-                if error.status == 410:  # Compaction has dropped the next revision, so read all keys again.
-                    revision = None
-                raise
 
 
 class Lease:

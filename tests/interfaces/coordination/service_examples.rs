@@ -71,31 +71,27 @@ fn follows_the_configuration(program: &str) {
     site.succeed(r"printf 'PUT config/a 2\nPUT config/b 2\n' | raftkv txn");
     service.hear_configuration(r#"{"config/a":"2","config/b":"2"}"#);
 
-    // A program that read all keys again, instead of resuming its watch, would miss the value 3.
     service.signal(Signal::STOP);
     site.cluster.kill(1);
     site.succeed("raftkv put --timeout-ms 60000 config/a 3; raftkv delete config/a");
     service.signal(Signal::CONT);
-    service.hear_configuration(r#"{"config/a":"3","config/b":"2"}"#);
     service.hear_configuration(r#"{"config/b":"2"}"#);
 }
 
-fn reloads_after_a_compaction(program: &str) {
-    let mut site = Site::prepare(1).start(&["--history-seconds", "1"]);
-    site.succeed("raftkv put config/a 1");
+fn reloads_from_a_new_cluster(program: &str) {
+    let mut site = Site::prepare(1).start(&[]);
+    site.succeed("for value in 5 4 3 2; do raftkv put config/a $value; done");
     let mut service = Service::start(&site, program, "one");
+    service.hear_configuration(r#"{"config/a":"2"}"#);
+    site.succeed("raftkv put config/a 1");
     service.hear_configuration(r#"{"config/a":"1"}"#);
 
-    // The restart breaks the watch, so the next changes can't wait in its socket.
+    // A watch that resumed after its last revision would wait for the new cluster to reach that revision.
     service.signal(Signal::STOP);
     site.cluster.kill(1);
+    std::fs::remove_dir_all(site.cluster.data_dir(1)).unwrap();
     site.cluster.start_all();
-    let mut client = site.cluster.client();
-    let missed = client.put("config/b", "2").unwrap();
-    site.succeed("raftkv delete config/a; raftkv put config/b 3");
-    eventually("compaction drops the missed change", || {
-        site.shell(&format!("raftkv get config/b --json --revision {missed}")).1.contains("revision_compacted")
-    });
+    site.succeed("raftkv put --timeout-ms 60000 config/b 3");
     service.signal(Signal::CONT);
     service.hear_configuration(r#"{"config/b":"3"}"#);
     site.succeed("raftkv put config/b 4");
@@ -187,7 +183,7 @@ macro_rules! tests_of {
     ($module:ident, $interpreter:literal, $program:ident) => {
         tests_of!($module, $interpreter, $program:
             follows_the_configuration
-            reloads_after_a_compaction
+            reloads_from_a_new_cluster
             outlasts_a_frozen_leader
             hands_the_lock_over
             stops_working_without_the_lock
