@@ -22,6 +22,8 @@ CODE = r"(?P<ticks>`+).*?(?<!`)(?P=ticks)(?!`)"
 # These patterns also match code spans and blocks, so that a search skips the links and tags inside them.
 CODE_OR_LINK = re.compile(rf"{CODE}|\[(?P<text>(?:`[^`]*`|[^][`])*)\]\((?P<target>[^)\s]+)\)", re.DOTALL)
 CODE_OR_TAG = re.compile(rf"{CODE}|(?<!\\)(?P<tag><(?!br>)[A-Za-z][\w -]*>)", re.DOTALL)
+TABLE_ROW = re.compile(r"^\| .* \|$", re.MULTILINE)
+CODE_SPAN = re.compile(r"`([^`]+)`")
 
 
 class SiteError(Exception):
@@ -38,6 +40,15 @@ def read_groups(source: str) -> dict[str, list[str]]:
         names = [name or module for module, name in re.findall(r'(\w+)(?:\s*=\s*"([^"]+)")?', pages)]
         groups[group] = [f"{MANUAL}{name}.md" for name in names]
     return groups
+
+
+def keep_options_whole(code: re.Match[str]) -> str:
+    """A browser breaks a narrow cell's line at each hyphen, and `--` before a break looks like an argument."""
+    if " -" not in code[1]:
+        return code[0]
+    # Markdown would read the punctuation between the tags as its own.
+    escaped = re.sub(r"[^A-Za-z0-9 ]", lambda sign: f"&#{ord(sign[0])};", code[1].replace("\\|", "|"))
+    return "<code>" + " ".join(f'<span class="word">{word}</span>' for word in escaped.split(" ")) + "</code>"
 
 
 def place_in_book(file: str) -> str | None:
@@ -88,7 +99,8 @@ class Book:
             return f"# {file.removeprefix(EXAMPLES)}\n\n``````{PurePosixPath(file).suffix[1:]}\n{text}``````\n"
         if tags := [match["tag"] for match in CODE_OR_TAG.finditer(text) if match["tag"]]:
             raise SiteError(f"{file}: the site and GitHub would hide {', '.join(tags)} as HTML; add backticks")
-        return CODE_OR_LINK.sub(lambda match: self.relink(match, file, place), text)
+        text = CODE_OR_LINK.sub(lambda match: self.relink(match, file, place), text)
+        return TABLE_ROW.sub(lambda row: CODE_SPAN.sub(keep_options_whole, row[0]), text)
 
     def relink(self, match: re.Match[str], file: str, place: str) -> str:
         url = urlsplit(match["target"] or "")

@@ -45,6 +45,11 @@ class SiteTest(unittest.TestCase):
         self.assertIn("repository/github/plot.svg", book)
         self.assertIn("- [Security](repository/github/SECURITY.md)", book["SUMMARY.md"])
 
+    def test_a_table_keeps_each_option_of_a_command_whole(self) -> None:
+        page = self.book_with("`a -b`\n\n| `c` | `a -b` |")["start.md"]
+        words = '<span class="word">a</span> <span class="word">&#45;b</span>'
+        self.assertEqual(page, f"`a -b`\n\n| `c` | <code>{words}</code> |")
+
     def test_a_linked_example_becomes_a_page_with_its_unchanged_code(self) -> None:
         book = self.book_with("[`lock.py`](examples/lock.py)")
         self.assertEqual(book["start.md"], "[`lock.py`](examples/lock.py.md)")
