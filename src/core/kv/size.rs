@@ -1,4 +1,4 @@
-//! Estimates the memory of a key with its value. Pure. `raftkv manual limits` has the measured error of the estimate.
+//! Estimates the memory of a key with its value. Pure. `raftkv manual sizing` gives a margin for its error.
 
 use raftkv_api::record::allocation_bytes;
 

@@ -193,7 +193,8 @@ impl Clients {
             };
             log::warn!(target: LOG_TARGET,
                 "net: a port is short of memory for its connections (buffers: {buffers_mib} MiB), so connections that hold it \
-                 are closed; the first is {}, which {fault}; see raftkv manual limits (logged at most every {} s)",
+                 are closed; the first is {}, which {fault}; see raftkv manual protocols#when-the-buffers-are-full \
+                 (logged at most every {} s)",
                 connection.remote,
                 WARNING_PAUSE.as_secs()
             );

@@ -16,7 +16,7 @@ pub fn warn_about_purge(data_dir: &Path) {
     {
         log::warn!(
             "apt purge etcd-server would delete this node's data, because {PURGED_FOLDER} belongs to that package; first \
-             follow \"Move to raftkv's own service\" in raftkv manual swap"
+             follow raftkv manual etcd-operations#move-to-raftkvs-own-service"
         );
     }
 }

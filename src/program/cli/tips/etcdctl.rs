@@ -73,7 +73,8 @@ pub const COMMANDS: &[ForeignCommand] = &[
     (
         "defrag|defragment",
         Nothing(
-            "raftkv has no command for this, because nodes free memory and disk space by themselves; see raftkv manual data",
+            "raftkv has no command for this, because nodes free memory and disk space by themselves; see raftkv manual \
+             on-call#get-disk-space-back-after-deletes",
         ),
     ),
     (
