@@ -13,10 +13,11 @@ fn proof_of(task: &str) -> (&'static str, &'static str) {
         "list" | "watch" => ("", "app/"),
         "history" => ("", "anonymous"),
         "delete" => ("raftkv get app/k", "(nil)"),
-        "write if absent" => ("raftkv export", "PUT k v"),
+        "write if absent" => ("raftkv get --json k", r#""value":"v","version":1"#),
         "write with a TTL" => ("raftkv expiry --json t", "left_ms"),
         "count" => ("raftkv export", "PUT n 1"),
-        "lock" | "status" | "backup" => ("", ""),
+        "backup" => ("raftkv verify monday.*", "intact"),
+        "lock" | "status" => ("", ""),
         "undo ten minutes" => ("raftkv list app/", "(empty)"),
         _ => panic!("the task {task:?} has no proof"),
     }
@@ -47,6 +48,7 @@ fn run_column(column: usize) {
         let (task, command) = (row[0], format!("{program} {}", row[column]));
         let command = match task {
             "watch" => until_first_change(&command),
+            "write if absent" => format!("{command}; {command} || true"),
             // The cluster is younger than ten minutes, and nobody answers the question.
             "undo ten minutes" => command.replace("10m", "0 --yes"),
             _ => command,

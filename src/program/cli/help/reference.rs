@@ -44,9 +44,9 @@ impl Entry {
 }
 
 /// The entries that the page explains in one place, and that other sections only refer to.
-struct SharedEntries {
-    of_clients: Vec<Entry>,
-    of_some: Vec<Entry>,
+struct ExplainedOnce {
+    common: Vec<Entry>,
+    shared: Vec<Entry>,
     of_node: Vec<Entry>,
 }
 
@@ -54,19 +54,19 @@ struct SharedEntries {
 pub fn reference_page() -> String {
     let mut program = Arguments::command().disable_help_subcommand(true);
     program.build();
-    let of_clients = options_of_at_least(COMMON_COMMANDS_MIN, &program);
-    let mut of_some = options_of_at_least(SHARING_COMMANDS_MIN, &program);
-    of_some.retain(|entry| !of_clients.contains(entry));
+    let common = options_of_at_least(COMMON_COMMANDS_MIN, &program);
+    let mut shared = options_of_at_least(SHARING_COMMANDS_MIN, &program);
+    shared.retain(|entry| !common.contains(entry));
     let of_node = entries(program.find_subcommand("node").expect("the program has this command"));
-    let shared = SharedEntries { of_clients, of_some, of_node };
+    let explained = ExplainedOnce { common, shared, of_node };
     let mut page = INTRODUCTION.to_string() + &index(&program);
     page += &format!("\n## Common options\n\n{}\n", about_common_options(&program));
-    page += &list(&shared.of_clients);
+    page += &list(&explained.common);
     page += "\n## Shared options\n\nSeveral commands take these options, and name them in their sections.\n";
-    page += &list(&shared.of_some);
+    page += &list(&explained.shared);
     let listed = GROUPS.iter().flat_map(|(_, names)| *names);
     for command in listed.filter_map(|name| program.find_subcommand(name)).flat_map(all_commands) {
-        page += &section(command, &shared);
+        page += &section(command, &explained);
     }
     page
 }
@@ -74,13 +74,14 @@ pub fn reference_page() -> String {
 fn index(program: &Command) -> String {
     let mut table = "\n| task | commands |\n|---|---|\n".to_string();
     for (title, names) in GROUPS {
-        let links = Vec::from_iter(names.iter().filter(|name| program.find_subcommand(name).is_some()).map(link));
+        let links =
+            Vec::from_iter(names.iter().filter(|name| program.find_subcommand(name).is_some()).copied().map(link));
         table += &format!("| {title} | {} |\n", links.join(", "));
     }
     table
 }
 
-fn link(name: &&str) -> String {
+fn link(name: &str) -> String {
     format!("[`{name}`](#raftkv-{name})")
 }
 
@@ -113,7 +114,7 @@ fn names<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> String {
     Vec::from_iter(entries.into_iter().map(|entry| format!("`{}`", entry.name()))).join(", ")
 }
 
-fn section(command: &Command, shared: &SharedEntries) -> String {
+fn section(command: &Command, explained: &ExplainedOnce) -> String {
     let name = command.get_bin_name().expect("the program is built");
     let usage = command.clone().render_usage().to_string();
     let usage = usage.trim_start_matches("Usage: ");
@@ -124,22 +125,22 @@ fn section(command: &Command, shared: &SharedEntries) -> String {
     }
     let mut own = entries(command);
     let is_taken = |common: &&Entry| own.iter().any(|entry| entry.name() == common.name());
-    let lacking = names(shared.of_clients.iter().filter(|common| asks_cluster(command) && !is_taken(common)));
-    let of_some = names(own.iter().filter(|entry| shared.of_some.contains(entry)));
-    own.retain(|entry| !shared.of_some.contains(entry));
+    let lacking = names(explained.common.iter().filter(|common| asks_cluster(command) && !is_taken(common)));
+    let shared = names(own.iter().filter(|entry| explained.shared.contains(entry)));
+    own.retain(|entry| !explained.shared.contains(entry));
     if asks_cluster(command) {
-        own.retain(|entry| !shared.of_clients.contains(entry));
+        own.retain(|entry| !explained.common.contains(entry));
     }
-    if command.get_name() != "node" && shared.of_node.iter().all(|entry| own.contains(entry)) {
-        own.retain(|entry| !shared.of_node.contains(entry));
+    if command.get_name() != "node" && explained.of_node.iter().all(|entry| own.contains(entry)) {
+        own.retain(|entry| !explained.of_node.contains(entry));
         text += "\nThe command takes all options of [`raftkv node`](#raftkv-node).\n";
     }
     text += &list(&own);
-    if !of_some.is_empty() {
-        text += &format!("\n[Shared options](#shared-options): {of_some}.\n");
+    if !shared.is_empty() {
+        text += &format!("\n[Shared options](#shared-options): {shared}.\n");
     }
     if !lacking.is_empty() {
-        text += &format!("\nThe command lacks {lacking}.\n");
+        text += &format!("\nThe command does not take the common option {lacking}.\n");
     }
     text.extend(notes::for_command(command).iter().map(block_markdown));
     text
