@@ -6,6 +6,8 @@
 //! A terminal refuses the line. A script keeps its released meaning, and gets a warning. No message repeats a key or a value,
 //! because the messages of scripts end up in logs.
 
+use std::sync::LazyLock;
+
 use raftkv_api::{Error, ErrorCode};
 use raftkv_base::parse_time;
 use raftkv_wire::{parse_line, take_word, without_mark, without_modifiers};
@@ -71,6 +73,9 @@ impl MisplacedOption {
     pub fn find(line: &[u8]) -> Option<MisplacedOption> {
         // The lines of a transaction may be indented with tabs.
         let mut rest = without_modifiers(without_mark(line).trim_ascii_start())?;
+        if !may_have_option(rest) {
+            return None;
+        }
         let verb = take_word(&mut rest).ok()??;
         let arguments = rest;
         let key = take_word(&mut rest).ok()??;
@@ -143,6 +148,24 @@ impl OptionWarnings {
         let more = if self.count == WARNINGS_MAX { "; later lines get no such warning" } else { "" };
         print_error(&format!("warning: line {number}: {}{more}", option.warning()));
     }
+}
+
+/// Lets the ordinary lines of a large script pass in one scan. Each option has a word that begins with a dash, or begins a phrase.
+fn may_have_option(text: &[u8]) -> bool {
+    let mut words = text.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'-');
+    words.any(|word| word.starts_with(b"-") || begins_phrase(word))
+        || (!text.is_ascii() && String::from_utf8_lossy(text).contains(&DASHES[1..]))
+}
+
+fn begins_phrase(word: &[u8]) -> bool {
+    static FIRST_WORDS: LazyLock<Vec<&str>> = LazyLock::new(|| {
+        let first_parts = PHRASES.iter().filter_map(|(phrase, _)| phrase.split(' ').next());
+        let mut words = Vec::from_iter(first_parts.flat_map(|part| part.split('|')));
+        words.sort_unstable();
+        words.dedup();
+        words
+    });
+    FIRST_WORDS.iter().any(|first| first.as_bytes().eq_ignore_ascii_case(word))
 }
 
 /// `--`, `--name`, `-n`, or a known option with other dashes.
@@ -219,6 +242,9 @@ fn take_phrases<'a>(mut words: &'a [&'a str]) -> (Vec<Replacement>, &'a [&'a str
 }
 
 fn take_phrase<'a>(words: &'a [&'a str]) -> Option<(Replacement, &'a [&'a str])> {
+    if !begins_phrase(words.first()?.as_bytes()) {
+        return None;
+    }
     PHRASES.iter().find_map(|(phrase, replacement)| {
         let (mut rest, mut arguments) = (words, String::new());
         for part in phrase.split(' ') {
