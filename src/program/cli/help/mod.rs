@@ -28,3 +28,7 @@ fn all_commands(command: &Command) -> Vec<&Command> {
     let children = command.get_subcommands().filter(|child| child.get_name() != "help" && !child.is_hide_set());
     std::iter::once(command).chain(children.flat_map(all_commands)).collect()
 }
+
+fn asks_cluster(command: &Command) -> bool {
+    command.get_arguments().any(|option| option.get_long() == Some("server"))
+}

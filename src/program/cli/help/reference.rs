@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 
 use clap::{Arg, Command, CommandFactory};
 
-use super::all_commands;
 use super::groups::{GROUPS, summary};
 use super::notes::{self, Block};
+use super::{all_commands, asks_cluster};
 use crate::Arguments;
 
 /// An option of so many commands is common: a section names it only if its command lacks it.
@@ -83,10 +83,6 @@ fn index(program: &Command) -> String {
 
 fn link(name: &str) -> String {
     format!("[`{name}`](#raftkv-{name})")
-}
-
-fn asks_cluster(command: &Command) -> bool {
-    command.get_arguments().any(|option| option.get_long() == Some("server"))
 }
 
 fn about_common_options(program: &Command) -> String {

@@ -7,6 +7,7 @@ use clap::error::ErrorKind;
 use clap::{Arg, Command, CommandFactory, Error};
 use rustix::termios::tcgetwinsize;
 
+use super::asks_cluster;
 use super::groups::{GROUPS, summary};
 use super::node_options::with_short_help;
 use super::notes::{self, Block, Row};
@@ -61,7 +62,7 @@ fn own_options_first(command: Command) -> Command {
     const SHARED: [&str; 7] = ["server", "certs", "user", "password-file", "token-file", "timeout-ms", "json"];
     // clap numbers the options from 0, and gives `--help` the number 999.
     const FIRST_SHARED_POSITION: usize = 900;
-    let is_client = command.get_arguments().any(|option| option.get_long() == Some("server"));
+    let is_client = asks_cluster(&command);
     let reorder = |option: Arg| match SHARED.iter().position(|name| option.get_long() == Some(name)) {
         Some(position) if is_client => option.display_order(FIRST_SHARED_POSITION + position),
         _ => option,
