@@ -160,6 +160,8 @@ guards! {
     PromiseOutlivesLink,
     /// While an old leader has writes of a connection, no later write of this connection goes to the new leader.
     OlderWritesFirst,
+    /// A refused request is not repeated while a later request of its connection is with another node, or once that has its reply.
+    RepeatsKeepOrder,
 
     // ---- members -----------------------------------------------------------------------------------------------
     /// The data directory of a removed node is never taken in again.

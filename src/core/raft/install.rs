@@ -41,6 +41,8 @@ use super::{Body, COUNTER_MAX, Install, Outputs, Raft, RoleState, SnapshotPart, 
 const PART_TIMEOUT: Duration = Duration::from_secs(2);
 /// After this many requests without an answer, the node asks another node, and the transfer begins anew.
 const UNANSWERED_MAX: u32 = 5;
+/// The same, if a leader that was elected during the transfer has dropped the log too. It may commit nothing until this node has a snapshot.
+const UNANSWERED_BEFORE_NEW_LEADER: u32 = 2;
 /// After this many requests without an answer, a node with a wrong state applies nothing more. Before that, a peer may have
 /// a snapshot that is new enough.
 const UNANSWERED_BEFORE_PAUSE: u32 = 2;
@@ -72,8 +74,7 @@ pub(super) struct StateNeed {
 }
 
 struct Needed {
-    /// A snapshot that ends before this entry does not help.
-    at_least: LogIndex,
+    demand: Demand,
     /// The node that sends the snapshot, and the part of it that is on the disk here.
     source: Option<Source>,
     /// The peer of the last request, and when it should have answered. `None`: the node asks at once.
@@ -86,8 +87,28 @@ struct Needed {
     is_complete: bool,
 }
 
+/// The entries that a snapshot must include.
+#[derive(Clone, Copy, Default)]
+struct Demand {
+    /// This node lacks the state or the log up to here, whichever node leads.
+    own: LogIndex,
+    /// The log of the leader of `term` begins after this entry. This demand ends with that leader: the next one may have only older
+    /// snapshots, and can't take a newer one while its majority needs this node.
+    leader: LogIndex,
+    term: Term,
+}
+
+impl Demand {
+    /// A snapshot that ends before this entry does not help.
+    fn at_least(self) -> LogIndex {
+        self.own.max(self.leader)
+    }
+}
+
 struct Source {
     from: (NodeId, InstanceId),
+    /// This node's term when the first part came.
+    term: Term,
     last: EntryId,
     stored: u64,
 }
@@ -95,22 +116,40 @@ struct Source {
 impl StateNeed {
     /// The log begins after the entry at `start`, and there is no state to which it could be applied.
     pub fn without_state(start: LogIndex) -> StateNeed {
-        StateNeed { needed: Some(Needed::new(start)), lacks_state: true, ..StateNeed::default() }
+        StateNeed {
+            needed: Some(Needed::new(Demand { own: start, ..Demand::default() })),
+            lacks_state: true,
+            ..StateNeed::default()
+        }
+    }
+
+    fn need(&mut self, at_least: LogIndex) {
+        self.change_demand(|demand| demand.own = demand.own.max(at_least));
     }
 
     /// A transfer goes on if its snapshot is new enough.
-    fn need(&mut self, at_least: LogIndex) {
-        let needed = self.needed.get_or_insert_with(|| Needed::new(at_least));
-        needed.at_least = needed.at_least.max(at_least);
-        if needed.source.as_ref().is_some_and(|source| source.last.index < at_least) {
-            *needed = Needed::new(at_least);
+    fn change_demand(&mut self, change: impl FnOnce(&mut Demand)) {
+        let needed = self.needed.get_or_insert_with(|| Needed::new(Demand::default()));
+        change(&mut needed.demand);
+        if needed.source.as_ref().is_some_and(|source| source.last.index < needed.demand.at_least()) {
+            *needed = Needed::new(needed.demand);
         }
     }
 }
 
 impl Needed {
-    fn new(at_least: LogIndex) -> Needed {
-        Needed { at_least, source: None, answer_due: None, unanswered: 0, asks_another: false, is_complete: false }
+    fn new(demand: Demand) -> Needed {
+        Needed { demand, source: None, answer_due: None, unanswered: 0, asks_another: false, is_complete: false }
+    }
+
+    /// Gives up what a leader before `term` has caused, unless a transfer is making progress.
+    fn forget_former_leader(&mut self, term: Term, leader: NodeId) {
+        if self.demand.term == term && self.unanswered >= UNANSWERED_BEFORE_NEW_LEADER {
+            self.source.take_if(|source| source.term < term && source.from.0 != leader);
+        }
+        if self.demand.term < term && self.source.is_none() {
+            self.demand.leader = LogIndex::ZERO;
+        }
     }
 }
 
@@ -187,7 +226,8 @@ impl Raft {
             return;
         }
         if start > self.commit {
-            return self.install.need(start);
+            let term = self.hard_state.term;
+            return self.install.change_demand(|demand| *demand = Demand { leader: start, term, ..*demand });
         }
         let matched = self.commit.min(self.held_index());
         let accepted = self.header().message(from, Body::AppendAccepted { matched, round: 0 });
@@ -285,6 +325,10 @@ impl Raft {
         if !self.install.needed.as_ref().is_some_and(is_due) {
             return;
         }
+        let leader = self.other_leader();
+        if let (Some(needed), Some(leader)) = (&mut self.install.needed, leader) {
+            needed.forget_former_leader(self.hard_state.term, leader);
+        }
         if !self.still_needs_snapshot() {
             // A leader without state asks again after its term.
             if self.has_right_state() {
@@ -293,7 +337,6 @@ impl Raft {
             }
             return;
         }
-        let leader = self.other_leader();
         let stays = |needed: &&Needed| needed.unanswered < UNANSWERED_MAX && !needed.asks_another;
         let waits = self.install.needed.as_ref().filter(stays);
         // Without an answer for long, each peer is asked in turn: the snapshot of the source or leader may be damaged.
@@ -307,13 +350,13 @@ impl Raft {
         needed.answer_due = Some((peer, now + PART_TIMEOUT));
         needed.unanswered = needed.unanswered.saturating_add(1);
         if is_wrong && needed.source.is_none() {
-            needed.at_least = needed.at_least.max(delivered);
+            needed.demand.own = needed.demand.own.max(delivered);
         }
+        let at_least = needed.demand.at_least();
         let (last, offset) = match &needed.source {
             Some(source) if source.from.0 == peer => (source.last, source.stored),
-            _ => (lost_snapshot.filter(|lost| lost.index >= needed.at_least).unwrap_or_default(), 0),
+            _ => (lost_snapshot.filter(|lost| lost.index >= at_least).unwrap_or_default(), 0),
         };
-        let at_least = needed.at_least;
         out.send.push(header.message(peer, Body::SnapshotWanted { at_least, last, offset }));
     }
 
@@ -327,13 +370,13 @@ impl Raft {
         let is_of = |source: &&Source| source.from == from && source.last == part.last;
         let begun = needed.source.as_ref().filter(is_of).map(|source| source.stored);
         let is_next = part.offset == begun.unwrap_or(0) || mutant(Guard::SnapshotPartsInOrder);
-        let is_late = part.last.index < needed.at_least.max(wrong_until) && !mutant(Guard::SnapshotNotOlder);
+        let is_late = part.last.index < needed.demand.at_least().max(wrong_until) && !mutant(Guard::SnapshotNotOlder);
         if !is_next || is_late || part.last.index.0 > COUNTER_MAX {
             return;
         }
         if begun.is_none() {
             self.install.transfer += 1;
-            needed.source = Some(Source { from, last: part.last, stored: 0 });
+            needed.source = Some(Source { from, term: self.hard_state.term, last: part.last, stored: 0 });
         }
         out.snapshot_parts.push((self.install.transfer, part));
     }
@@ -376,7 +419,7 @@ impl Raft {
                 self.install.needed = Some(Needed {
                     unanswered: needed.unanswered,
                     asks_another: members.is_none(),
-                    ..Needed::new(needed.at_least)
+                    ..Needed::new(needed.demand)
                 });
                 out.useless_transfers.push(transfer);
             }
@@ -385,7 +428,7 @@ impl Raft {
 
     /// The log or the state may have been repaired without a snapshot. For example, another leader still had the log.
     fn still_needs_snapshot(&self) -> bool {
-        let is_needed = |needed: &Needed| self.is_useful(needed.at_least.max(self.delivery.delivered));
+        let is_needed = |needed: &Needed| self.is_useful(needed.demand.at_least().max(self.delivery.delivered));
         self.install.needed.as_ref().is_some_and(is_needed)
     }
 

@@ -97,6 +97,13 @@ pub fn request_returned(id: NodeId, leader: Option<Leader>) -> Reply {
     Reply::refused(ErrorCode::NoLeader, message, leader)
 }
 
+/// A request was to be repeated, but a later request of its connection has its reply already.
+pub fn overtaken(leader: Option<Leader>) -> Reply {
+    let message =
+        "the leader has changed, and a later request of this connection went first; nothing was done; try again";
+    Reply::refused(ErrorCode::NoLeader, message.to_string(), leader)
+}
+
 /// A read reached its time limit. `why` is the cause, if this node knows it.
 pub fn read_expired(why: Option<&str>, leader: Option<Leader>) -> Reply {
     let message = match why {

@@ -7,6 +7,7 @@ mod http;
 mod http_users;
 mod lagging;
 mod matrix;
+mod order;
 mod ordered_password;
 mod page;
 mod redis;

@@ -170,6 +170,7 @@ impl Origin {
     /// The least origin of the same connection. In a sorted map, the range from it to `self` holds the connection's
     /// earlier requests.
     pub fn first_of_connection(self) -> Origin {
-        Origin { sequence: 0, in_flight: InFlightId::NONE, charge: Charge::NONE, is_interleaved: false, ..self }
+        // The fields are compared in their order, and each real origin has at least one request.
+        Origin { sequence: 0, requests: 0, ..self }
     }
 }

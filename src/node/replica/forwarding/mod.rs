@@ -1,13 +1,21 @@
 //! Forwards requests to the leader. While there is no leader, this node holds the requests, and then sends them to the new leader
 //! in their order.
 //!
-//! A request is repeated only if the other node certainly did nothing, and can't accept later requests of the same
-//! connection for its term any more.
+//! A request is repeated only if the other node certainly did nothing. But that node may serve later requests of the same connection:
+//! a leader confirms a refusal like a read, and meanwhile appends the next writes. So these rules keep the order, whatever it does:
+//!
+//! 1. A repeat waits while another node has a later request of its connection (`Forwarder::take_released`).
+//! 2. Once a request may have taken effect, no earlier request of its connection is repeated. It gets an error instead
+//!    (`Forwarder::answer`).
+//! 3. A write waits while a former leader may give back an earlier write of its connection (`Forwarder::is_overtaking`). That leader
+//!    may be frozen. So after [`FORMER_LEADER_WAIT`], the write goes on, and the earlier one is never repeated.
+//!
+//! In these rules, an interleaved read counts as a write.
 //!
 //! | file | content |
 //! |---|---|
 //! | `pending` | the requests that wait for another node's reply |
-//! | `queue` | the held requests, and the rules for their order |
+//! | `queue` | the held requests |
 
 pub(crate) mod pending;
 pub(crate) mod queue;
@@ -33,9 +41,14 @@ use crate::reply;
 use crate::state_machine::StateMachine;
 use crate::tick_plan::TickPlan;
 
+/// How long later writes of a connection wait for a former leader's replies.
+pub(crate) const FORMER_LEADER_WAIT: Duration = Duration::from_millis(500);
+
 #[derive(Debug)]
 pub struct Forwarder {
     pending: PendingForwards,
+    /// Until this time, the leaders before this term may give back writes. `None`: no write at a former leader may be repeated.
+    former_leaders: Option<(Term, Moment)>,
     /// It holds requests of other nodes only while `served_by` names no leader, because only a change of `served_by` releases them.
     held: LeaderlessQueue,
     /// Requests in `held` may go on at the end of this turn.
@@ -54,6 +67,7 @@ impl Forwarder {
         Forwarder {
             // The upper half of the range is left for counting.
             pending: PendingForwards::new(Random::new(seed).next() >> 1),
+            former_leaders: None,
             held: LeaderlessQueue::default(),
             release_due: false,
             served_by: (Term::ZERO, None),
@@ -74,9 +88,16 @@ impl Forwarder {
         self.pending.new_forward_id()
     }
 
-    /// See [`LeaderlessQueue::is_overtaking`].
+    /// Whether an earlier request of the same connection must go on first.
+    #[inline]
     pub fn is_overtaking(&self, recipient: Recipient, request: &Request) -> bool {
-        self.held.is_overtaking(recipient, request)
+        if self.held.is_empty() && self.former_leaders.is_none() {
+            return false;
+        }
+        let Some(origin) = recipient.origin().filter(|_| !mutant(Guard::OlderWritesFirst)) else { return false };
+        let is_write = request.is_write() || origin.is_interleaved;
+        let awaits_write = |(term, _)| self.pending.awaits_write_before(origin, term);
+        self.held.has_request_before(origin) || (is_write && self.former_leaders.is_some_and(awaits_write))
     }
 
     /// Sends the request to `to`, which leads in `term`.
@@ -180,7 +201,8 @@ impl Forwarder {
     pub fn on_new_leader(&mut self, turn: &TurnContext, leader: (NodeId, Term), effects: &mut Effects) {
         // A leader that has handed over was heard until now, and still answers the requests that it has got.
         self.give_up_on_silent_leader(turn, turn.cluster.raft().election_timeout_min(), effects);
-        self.held.on_new_leader(turn.now, self.pending.writes_not_for(leader));
+        let (_, term) = leader;
+        self.former_leaders = self.pending.awaits_writes(term).then_some((term, turn.now + FORMER_LEADER_WAIT));
         for forward in self.pending.take_reads_not_for(leader) {
             self.repeat(turn, forward, effects);
         }
@@ -194,8 +216,13 @@ impl Forwarder {
 
     /// Removes the held requests that go on in this turn.
     pub fn take_released(&mut self) -> Vec<HeldRequest> {
-        let released = self.held.take_some();
+        let mut released = self.held.take_some();
         self.release_due = !released.is_empty();
+        let may_be_overtaken = |held: &mut HeldRequest| {
+            held.recipient.origin().is_some_and(|origin| self.pending.has_request_after(origin))
+                && !mutant(Guard::RepeatsKeepOrder)
+        };
+        released.extract_if(.., may_be_overtaken).for_each(|held| self.held.add(held));
         released
     }
 
@@ -209,8 +236,7 @@ impl Forwarder {
             forward.is_write && (forward.term, Some(forward.to)) != (term, leader) && is_silent(forward.to)
         };
         for forward in self.pending.take_forwards_if(is_lost) {
-            self.on_returned(&forward);
-            forward.fail("that node has stopped answering", &turn.cluster, effects);
+            self.fail(forward, "that node has stopped answering", &turn.cluster, effects);
         }
     }
 
@@ -229,8 +255,8 @@ impl Forwarder {
     /// Answers the requests that have waited too long, and tries the others again.
     pub fn tick(&mut self, turn: &TurnContext, effects: &mut Effects) {
         self.give_up_on_silent_leader(turn, LEADER_AWAITED_MAX, effects);
-        if self.held.maybe_give_up_on_old_leader(turn.now) {
-            self.pending.repeat_no_writes();
+        if let Some((term, _)) = self.former_leaders.take_if(|(_, until)| turn.now >= *until) {
+            self.pending.forbid_repeats_of_writes(term);
         }
         if self.held.is_empty() {
             return;
@@ -254,63 +280,57 @@ impl Forwarder {
         let is_refused = reply.result.as_ref().is_err_and(|error| {
             matches!(error.code, ErrorCode::NoLeader | ErrorCode::NotLeader | ErrorCode::ShuttingDown)
         });
-        if is_refused && forward.is_write && !self.held.awaits_old_leader() {
-            // The other node leads no more, and this one may not have heard of it yet.
-            self.held.on_new_leader(turn.now, self.pending.writes_not_for((turn.cluster.id(), Term::ZERO)));
-        }
-        let is_next = self.on_returned(&forward);
-        if is_refused
-            && is_next
-            && forward.request.is_some()
-            && turn.now < forward.deadline
-            && !turn.cluster.is_draining()
-        {
+        if is_refused && forward.request.is_some() && turn.now < forward.deadline && !turn.cluster.is_draining() {
             self.repeat(turn, forward, effects);
         } else {
-            if let Some(origin) = forward.recipient.origin().filter(|_| !forward.is_write && !is_refused) {
-                self.pending.on_read_reply(origin);
-            }
             let reply = Reply { leader: reply.leader.or_else(|| turn.cluster.leader()), ..reply };
-            effects.reply(forward.recipient, reply);
+            self.answer(forward.recipient, reply, effects);
         }
     }
 
     /// This node could not forward the request at all. A later one of its connection may have gone out since.
     pub fn on_unsent(&mut self, cluster: &ClusterState, (to, id): (NodeId, u64), reply: Reply, effects: &mut Effects) {
         if let Some(forward) = self.pending.take_forward(to, id) {
-            self.on_returned(&forward);
-            effects.reply(forward.recipient, Reply { leader: cluster.leader(), ..reply });
+            self.answer(forward.recipient, Reply { leader: cluster.leader(), ..reply }, effects);
         }
     }
 
     /// The link to or from `peer` broke. Its replies to forwarded requests are lost, so the outcome of a write is unknown.
     pub fn on_replies_lost(&mut self, turn: &TurnContext, peer: NodeId, effects: &mut Effects) {
         for forward in self.pending.take_forwards_to(peer) {
-            self.on_returned(&forward);
             if forward.is_write || turn.cluster.is_draining() {
-                forward.fail("the connection to it broke", &turn.cluster, effects);
+                self.fail(forward, "the connection to it broke", &turn.cluster, effects);
             } else {
                 self.repeat(turn, forward, effects);
             }
         }
     }
 
-    /// A forwarded request is back. Returns whether no earlier write of its connection is still away. If no write is away,
-    /// the held requests go on at the end of the turn.
-    fn on_returned(&mut self, forward: &PendingForward) -> bool {
-        let origin = forward.recipient.origin().filter(|_| forward.is_write && self.held.awaits_old_leader());
-        let is_next = origin.is_none_or(|origin| self.held.on_background_reply(origin));
-        if origin.is_some() && !self.held.awaits_old_leader() {
-            self.release_held();
+    /// Gives a forwarded request its reply. Unless that reply is `busy`, no earlier request of the connection is repeated.
+    fn answer(&mut self, recipient: Recipient, reply: Reply, effects: &mut Effects) {
+        if let Some(origin) = recipient.origin().filter(|_| !mutant(Guard::RepeatsKeepOrder)) {
+            if !reply.result.as_ref().is_err_and(|error| error.code == ErrorCode::Busy) {
+                self.pending.forbid_repeats_before(origin);
+                for held in self.held.take_before(origin) {
+                    effects.reply(held.recipient, reply::overtaken(reply.leader.clone()));
+                }
+            }
+            if self.held.has_connection_of(origin) {
+                self.release_held();
+            }
         }
-        is_next
+        effects.reply(recipient, reply);
+    }
+
+    fn fail(&mut self, forward: PendingForward, why: &str, cluster: &ClusterState, effects: &mut Effects) {
+        self.answer(forward.recipient, forward.failure(why, cluster), effects);
     }
 
     /// Sends a forwarded request again, at its position among those that are held. If this node knows no other leader yet, the
     /// request waits for the next tick.
     fn repeat(&mut self, turn: &TurnContext, forward: PendingForward, effects: &mut Effects) {
         let PendingForward { recipient, to, term, request: Some(request), deadline, .. } = forward else {
-            return forward.fail("another node leads now", &turn.cluster, effects);
+            return self.fail(forward, "another node leads now", &turn.cluster, effects);
         };
         let view = turn.cluster.raft().view();
         self.hold(turn, recipient, request, deadline, effects);
@@ -322,7 +342,7 @@ impl Forwarder {
     /// Answers the forwarded requests whose deadline is `cutoff` or earlier.
     pub fn expire(&mut self, cluster: &ClusterState, cutoff: Moment, why: &str, effects: &mut Effects) {
         for forward in self.pending.take_forwards_if(|forward| forward.deadline <= cutoff) {
-            forward.fail(why, cluster, effects);
+            self.fail(forward, why, cluster, effects);
         }
     }
 
@@ -338,6 +358,10 @@ impl Forwarder {
     pub fn check_invariants(&self) {
         self.pending.check_invariants();
         self.held.check_invariants();
+        if let (term, Some(_)) = self.served_by {
+            let is_awaited = self.former_leaders.is_some() || !self.pending.awaits_writes(term);
+            assert!(is_awaited, "a former leader may give back a write, but later writes do not wait for it");
+        }
         let (count, leader) = (self.held.forward_count(), self.served_by.1);
         assert!(count == 0 || leader.is_none(), "{count} requests of peers are held, although {leader:?} leads");
         assert!(self.release_due || !self.held.is_within_pass(), "a pass over the held requests has stopped halfway");

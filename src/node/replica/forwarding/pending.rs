@@ -1,14 +1,15 @@
 //! The requests that this node has forwarded, until their replies come.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 
-use raftkv_api::Request;
+use raftkv_api::{Reply, Request};
 use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{Moment, NodeId, Term};
 use raftkv_interthread::events::Origin;
 
 use crate::cluster::ClusterState;
-use crate::effects::{Effects, Recipient};
+use crate::effects::Recipient;
 use crate::reply;
 
 /// A request that this node has forwarded to the leader.
@@ -30,17 +31,21 @@ impl PendingForward {
         !self.is_write && self.recipient.takes_any_node()
     }
 
-    /// Answers the client, because the leader's reply will not come. `why` continues a sentence about the leader.
-    pub fn fail(self, why: &str, cluster: &ClusterState, effects: &mut Effects) {
-        let reply = if self.recipient.is_interleaved() {
+    /// The reply for the client if the leader's reply will not come. `why` continues a sentence about the leader.
+    pub fn failure(&self, why: &str, cluster: &ClusterState) -> Reply {
+        if self.recipient.is_interleaved() {
             reply::interleaved_read_failed(
                 &format!("this node has forwarded it to the leader, and {why}"),
                 cluster.leader(),
             )
         } else {
             reply::forward_failed(self.is_write, why, cluster.leader())
-        };
-        effects.reply(self.recipient, reply);
+        }
+    }
+
+    /// Whether a leader before `term` may still give this write back for another attempt.
+    fn may_return_from_before(&self, term: Term) -> bool {
+        self.is_write && self.term < term && self.request.is_some()
     }
 }
 
@@ -50,9 +55,8 @@ pub struct PendingForwards {
     forwards: BTreeMap<u64, PendingForward>,
     /// How many of `forwards` are reads that any node may answer.
     follower_reads: usize,
-    /// The reads among `forwards`, by their connections.
-    /// It has exactly one element for each read of this node's clients, with the id of that read.
-    forwarded_reads: BTreeMap<Origin, u64>,
+    /// The id of each request in `forwards`, in the order of its connection.
+    ids: BTreeMap<Origin, u64>,
     forward_id_next: u64,
 }
 
@@ -81,8 +85,8 @@ impl PendingForwards {
     pub fn add_forward(&mut self, forward: PendingForward) -> u64 {
         let id = self.new_forward_id();
         self.follower_reads += usize::from(forward.is_follower_read());
-        if let Some(origin) = forward.recipient.origin().filter(|_| !forward.is_write) {
-            self.forwarded_reads.insert(origin, id);
+        if let Some(origin) = forward.recipient.origin() {
+            self.ids.insert(origin, id);
         }
         self.forwards.insert(id, forward);
         id
@@ -103,17 +107,29 @@ impl PendingForwards {
     fn on_forward_taken(&mut self, forward: &PendingForward) {
         self.follower_reads -= usize::from(forward.is_follower_read());
         if let Some(origin) = forward.recipient.origin() {
-            self.forwarded_reads.remove(&origin);
+            self.ids.remove(&origin);
         }
     }
 
-    /// The read from `origin` is answered. Earlier reads of its connection are not sent again, because they could then show a
-    /// later state than this one.
-    pub fn on_read_reply(&mut self, origin: Origin) {
-        let first = origin.first_of_connection();
-        for (_, id) in self.forwarded_reads.range(first..origin) {
+    /// No earlier request of the connection is sent a second time.
+    pub fn forbid_repeats_before(&mut self, origin: Origin) {
+        for (_, id) in self.ids.range(origin.first_of_connection()..origin) {
             self.forwards.entry(*id).and_modify(|forward| forward.request = None);
         }
+    }
+
+    /// Whether another node has a later request of the connection.
+    pub fn has_request_after(&self, origin: Origin) -> bool {
+        let next = self.ids.range((Bound::Excluded(origin), Bound::Unbounded)).next();
+        next.is_some_and(|(next, _)| next.address == origin.address)
+    }
+
+    /// Whether a leader before `term` may still give back an earlier write of the connection.
+    ///
+    /// The nearest write decides: a write goes to a new leader, or loses its repeat, only after all earlier ones have.
+    pub fn awaits_write_before(&self, origin: Origin, term: Term) -> bool {
+        let mut earlier = self.ids.range(origin.first_of_connection()..origin).map(|(_, id)| &self.forwards[id]);
+        earlier.rfind(|forward| forward.is_write).is_some_and(|write| write.may_return_from_before(term))
     }
 
     /// Whether the leader still has a read that any node might answer.
@@ -132,15 +148,15 @@ impl PendingForwards {
         self.take_forwards_if(|forward| !forward.is_write && (forward.to, forward.term) != leader)
     }
 
-    /// The writes that were forwarded to another leader than this one.
-    pub fn writes_not_for(&self, leader: (NodeId, Term)) -> impl Iterator<Item = Origin> {
-        let others = self.forwards.values().filter(move |forward| (forward.to, forward.term) != leader);
-        others.filter(|forward| forward.is_write).filter_map(|forward| forward.recipient.origin())
+    /// Whether a leader before `term` may still give back a write.
+    pub fn awaits_writes(&self, term: Term) -> bool {
+        self.forwards.values().any(|forward| forward.may_return_from_before(term))
     }
 
-    /// No forwarded write is sent a second time, because later ones may go on now.
-    pub fn repeat_no_writes(&mut self) {
-        self.forwards.values_mut().filter(|forward| forward.is_write).for_each(|forward| forward.request = None);
+    /// No write that is with a leader before `term` is sent a second time, because later ones may go on now.
+    pub fn forbid_repeats_of_writes(&mut self, term: Term) {
+        let writes = self.forwards.values_mut().filter(|forward| forward.may_return_from_before(term));
+        writes.for_each(|forward| forward.request = None);
     }
 
     pub fn take_forwards_if(&mut self, condition: impl Fn(&PendingForward) -> bool) -> Vec<PendingForward> {
@@ -154,13 +170,8 @@ impl PendingForwards {
     pub fn check_invariants(&self) {
         let follower_reads = self.forwards.values().filter(|forward| forward.is_follower_read()).count();
         assert_eq!(self.follower_reads, follower_reads, "the count of follower reads differs from the forwarded ones");
-        let mut reads = 0;
-        for (id, forward) in self.forwards.iter().filter(|(_, forward)| !forward.is_write) {
-            let Some(origin) = forward.recipient.origin() else { continue };
-            assert_eq!(self.forwarded_reads.get(&origin), Some(id), "the index lacks the forwarded read of {origin:?}");
-            reads += 1;
-        }
-        assert_eq!(self.forwarded_reads.len(), reads, "the index has reads that are no longer forwarded");
+        let ids = self.forwards.iter().filter_map(|(id, forward)| Some((forward.recipient.origin()?, *id)));
+        assert_eq!(self.ids, ids.collect(), "the index differs from the forwarded requests");
     }
 }
 
@@ -179,10 +190,10 @@ mod tests {
         };
         let ids = [1, 2, 3].map(|sequence| waiting.add_forward(forward(sequence)));
         let replied = waiting.take_forward(two, ids[1]).expect("it was forwarded");
-        waiting.on_read_reply(replied.recipient.origin().expect("a client of this node"));
+        waiting.forbid_repeats_before(replied.recipient.origin().expect("a client of this node"));
         let others = waiting.take_reads_not_for((two, Term(2)));
         assert_eq!(others.iter().map(|forward| forward.request.is_some()).collect::<Vec<_>>(), [false, true]);
-        assert!(waiting.is_empty() && waiting.forwarded_reads.is_empty());
+        assert!(waiting.is_empty() && waiting.ids.is_empty());
     }
 
     #[test]

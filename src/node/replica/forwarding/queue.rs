@@ -5,29 +5,20 @@
 //! | while this node knows no leader, or has no connection to it | there is one |
 //! | while this node, the leader, hands over | another node leads, or none has taken over |
 //! | while an earlier request of its connection waits here | that one goes on |
-//! | if it is a write, and an earlier write is with another node than the leader | that node has answered |
-//!
-//! So the requests of a connection take effect in their order, also across a change of the leader. The last rule holds only
-//! for [`OLD_LEADER_WAIT`], because the old leader may be frozen. Afterwards, this node sends no write of that time a second
-//! time. In these rules, an interleaved read counts as a write.
+//! | for its connection's requests at other nodes | the rules in `forwarding` let it go on |
 //!
 //! The net thread limits the requests of this node's clients, whether they wait here or elsewhere. Requests that other nodes
 //! have forwarded have a limit here.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
-use std::time::Duration;
 
 use raftkv_api::Request;
-use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{TURN_REQUESTS_MAX, UNCOMMITTED_BYTES_MAX};
 use raftkv_base::{Moment, Term, lowered};
-use raftkv_interthread::events::{Origin, ReplyAddress};
+use raftkv_interthread::events::Origin;
 
 use crate::effects::Recipient;
-
-/// How long later writes of a connection wait for the old leader's replies.
-const OLD_LEADER_WAIT: Duration = Duration::from_millis(500);
 
 /// A request of this node's client.
 #[derive(Debug)]
@@ -58,10 +49,6 @@ pub struct LeaderlessQueue {
     forwards: VecDeque<HeldForward>,
     /// The memory of the requests in `forwards`. It stays within [`UNCOMMITTED_BYTES_MAX`].
     forwards_bytes: usize,
-    /// The writes that are with a node that may lead no more, as positions among the requests of their connection.
-    /// No set is empty, because an empty map ends the wait for the old leader.
-    at_old_leader: BTreeMap<ReplyAddress, BTreeSet<u64>>,
-    old_leader_deadline: Moment,
 }
 
 impl LeaderlessQueue {
@@ -118,51 +105,21 @@ impl LeaderlessQueue {
         std::mem::take(&mut self.requests).into_values()
     }
 
-    /// Whether an earlier request of the same connection must go on first.
-    pub fn is_overtaking(&self, recipient: Recipient, request: &Request) -> bool {
-        if self.requests.is_empty() && self.at_old_leader.is_empty() {
-            return false;
-        }
-        let Some(origin) = recipient.origin().filter(|_| !mutant(Guard::OlderWritesFirst)) else { return false };
-        let first = origin.first_of_connection();
-        let earlier = self.at_old_leader.get(&origin.address).and_then(BTreeSet::first);
-        let is_write = request.is_write() || origin.is_interleaved;
-        self.requests.range(first..origin).next().is_some()
-            || (is_write && earlier.is_some_and(|earlier| *earlier < origin.sequence))
+    /// Whether an earlier request of the connection waits here.
+    #[inline]
+    pub fn has_request_before(&self, origin: Origin) -> bool {
+        !self.requests.is_empty() && self.requests.range(origin.first_of_connection()..origin).next().is_some()
     }
 
-    /// The leader has changed, or may have. `writes` are with the old one.
-    pub fn on_new_leader(&mut self, now: Moment, writes: impl Iterator<Item = Origin>) {
-        self.at_old_leader.clear();
-        for Origin { address, sequence, .. } in writes {
-            self.at_old_leader.entry(address).or_default().insert(sequence);
-        }
-        self.old_leader_deadline = now + OLD_LEADER_WAIT;
+    /// Whether a request of the connection waits here.
+    pub fn has_connection_of(&self, origin: Origin) -> bool {
+        let next = self.requests.range(origin.first_of_connection()..).next();
+        next.is_some_and(|(next, _)| next.address == origin.address)
     }
 
-    pub fn awaits_old_leader(&self) -> bool {
-        !self.at_old_leader.is_empty()
-    }
-
-    /// Another node has answered the write from `origin`, or never will. Returns whether that holds for all earlier writes of
-    /// the connection, too.
-    pub fn on_background_reply(&mut self, Origin { address, sequence, .. }: Origin) -> bool {
-        let Some(writes) = self.at_old_leader.get_mut(&address) else { return true };
-        let is_first = writes.first().is_none_or(|first| *first >= sequence);
-        writes.remove(&sequence);
-        if writes.is_empty() {
-            self.at_old_leader.remove(&address);
-        }
-        is_first
-    }
-
-    /// Stops waiting for the old leader after a while. Returns whether it does so now.
-    pub fn maybe_give_up_on_old_leader(&mut self, now: Moment) -> bool {
-        let gives_up = now >= self.old_leader_deadline && self.awaits_old_leader();
-        if gives_up {
-            self.at_old_leader.clear();
-        }
-        gives_up
+    /// Removes the earlier requests of the connection.
+    pub fn take_before(&mut self, origin: Origin) -> impl Iterator<Item = HeldRequest> {
+        self.requests.extract_if(origin.first_of_connection()..origin, |_, _| true).map(|(_, held)| held)
     }
 
     #[cfg(any(test, feature = "mutants"))]
@@ -170,8 +127,6 @@ impl LeaderlessQueue {
         let bytes: usize = self.forwards.iter().map(|held| held.request.describe().memory_bytes()).sum();
         assert_eq!(self.forwards_bytes, bytes, "the counted bytes differ from the sum of the peers' held requests");
         assert!(bytes <= UNCOMMITTED_BYTES_MAX, "the peers' held requests take {bytes} bytes, above the limit");
-        let empty = self.at_old_leader.iter().find(|(_, writes)| writes.is_empty());
-        assert_eq!(empty, None, "a connection waits for the old leader, but has no write there");
     }
 
     #[cfg(any(test, feature = "mutants"))]
@@ -190,8 +145,6 @@ mod tests {
     use raftkv_api::{IfNotLeading, Operation};
 
     use super::*;
-
-    const GET: Request = Request::Status;
 
     fn origin(slot: u32, sequence: u64) -> Origin {
         Origin::single(raftkv_interthread::events::ConnectionId { slot, generation: 1 }, sequence)
@@ -220,10 +173,10 @@ mod tests {
         for (slot, sequence) in [(1, 5), (2, 3), (1, 6), (1, 4)] {
             waiting.add(held(slot, sequence));
         }
-        assert!(waiting.is_overtaking(client(1, 7), &GET) && !waiting.is_overtaking(client(3, 1), &delete()));
-        assert!(!waiting.is_overtaking(client(1, 3), &delete()), "it is the first");
+        assert!(waiting.has_request_before(origin(1, 7)) && !waiting.has_request_before(origin(3, 1)));
+        assert!(!waiting.has_request_before(origin(1, 3)), "it is the first");
         assert_eq!(recipients(waiting.take_some()), [client(1, 4), client(1, 5), client(1, 6), client(2, 3)]);
-        assert!(waiting.is_empty() && !waiting.is_overtaking(client(1, 7), &GET));
+        assert!(waiting.is_empty() && !waiting.has_request_before(origin(1, 7)));
     }
 
     #[test]
@@ -258,28 +211,10 @@ mod tests {
     }
 
     #[test]
-    fn a_write_waits_while_another_node_may_give_back_an_earlier_write() {
+    fn the_first_request_of_a_connection_precedes_a_group_of_writes() {
         let mut waiting = LeaderlessQueue::default();
-        waiting.on_new_leader(Moment(0), [origin(1, 7), origin(1, 8)].into_iter());
-        assert!(!waiting.is_overtaking(client(1, 7), &delete()), "it comes back, and is the first");
-        assert!(waiting.is_overtaking(client(1, 9), &delete()) && !waiting.is_overtaking(client(1, 9), &GET));
-        assert!(!waiting.is_overtaking(client(2, 9), &delete()));
-        assert!(
-            !waiting.on_background_reply(origin(1, 8)),
-            "write 7 may still be applied, so write 8 must not be repeated"
-        );
-        assert!(waiting.is_overtaking(client(1, 9), &delete()));
-        assert!(waiting.on_background_reply(origin(1, 7)));
-        assert!(!waiting.is_overtaking(client(1, 9), &delete()));
-    }
-
-    #[test]
-    fn the_wait_for_a_frozen_leader_ends() {
-        let mut waiting = LeaderlessQueue::default();
-        waiting.on_new_leader(Moment(0), [origin(1, 7)].into_iter());
-        assert!(!waiting.maybe_give_up_on_old_leader(Moment(0) + OLD_LEADER_WAIT / 2));
-        assert!(waiting.maybe_give_up_on_old_leader(Moment(0) + OLD_LEADER_WAIT));
-        assert!(!waiting.is_overtaking(client(1, 9), &delete()));
+        waiting.add(held(1, 0));
+        assert!(waiting.has_request_before(Origin { requests: 3, admitted: 3, ..origin(1, 1) }));
     }
 
     #[test]

@@ -298,7 +298,10 @@ fn a_script_that_waits_too_long_for_the_worker_gets_busy_and_never_runs() {
 fn queued_and_running_scripts_go_to_the_next_leader() {
     let mut node = Scripting::new();
     node.ask("INCR running");
-    node.ask("INCR queued");
+    // A connection has only one request with scripts in flight.
+    let origin = Origin::single(ConnectionId { slot: 1, generation: 0 }, 1);
+    let (request, if_not_leading) = (script("INCR queued"), IfNotLeading::Forward);
+    node.step(|rig| rig.on_net(FromNet::Request { origin, request, if_not_leading, delivered_at: Moment::ZERO }));
     let results = node.work();
     node.lose_lead(node.rig.replica.view().last);
     assert_eq!(node.forwarded, [script("INCR queued")]);

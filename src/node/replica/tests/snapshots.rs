@@ -372,6 +372,50 @@ fn a_transfer_stays_with_its_node_until_that_node_is_silent_for_long() {
     assert!(asked(&mut rig, 10).iter().any(|(node, offset)| *node != super::node(2) && *offset == 0));
 }
 
+/// Node 3 leads now. Its log begins after entry 6, and its only snapshot ends there.
+fn hear_older_demand(rig: &mut Rig) -> Effects {
+    rig.receive(3, 3, Body::Heartbeat { commit: LogIndex::ZERO, round: 1, check: Check::default(), promise_ms: 0 });
+    rig.receive(3, 3, Body::LogDropped { start: LogIndex(6) })
+}
+
+#[test]
+fn a_new_leader_replaces_the_demand_of_the_former_one() {
+    let mut rig = lagging();
+    hear_older_demand(&mut rig);
+    assert_eq!(stored(&rig.receive(3, 3, part(id(5, 2), 0))), []);
+    assert_eq!(stored(&rig.receive(3, 3, part(id(6, 2), 0))), [id(6, 2)]);
+}
+
+#[test]
+fn a_transfer_leaves_a_silent_node_sooner_for_a_leader_that_needs_it() {
+    let mut rig = lagging();
+    rig.receive(2, 2, part(id(9, 2), 0));
+    rig.on_disk(DiskEvent::PartStored { transfer: 1, stored: 4096, is_complete: false });
+    hear_older_demand(&mut rig);
+    assert_eq!(asked(&mut rig, 1), [(node(2), 4096)], "a broken connection only repeats the request");
+    hear_older_demand(&mut rig);
+    assert_eq!(asked(&mut rig, 1), [(node(3), 0)]);
+}
+
+/// The new leader has the log that this node lacks, so it names no demand of its own.
+#[test]
+fn the_demand_of_a_former_leader_ends_without_a_new_one() {
+    let mut rig = lagging();
+    rig.receive(3, 3, Body::Heartbeat { commit: LogIndex::ZERO, round: 1, check: Check::default(), promise_ms: 0 });
+    assert_eq!(asked(&mut rig, 1), []);
+}
+
+/// The leader sends no snapshot, but repeats its demand with each heartbeat.
+#[test]
+fn a_transfer_from_a_peer_goes_on_while_its_first_part_is_being_stored() {
+    let mut rig = lagging();
+    asked(&mut rig, 5);
+    assert_eq!(stored(&rig.receive(3, 2, part(id(9, 2), 0))), [id(9, 2)]);
+    rig.receive(2, 2, Body::LogDropped { start: LogIndex(9) });
+    rig.on_disk(DiskEvent::PartStored { transfer: 1, stored: 4096, is_complete: false });
+    assert_eq!(asked(&mut rig, 1), [(node(3), 4096)]);
+}
+
 /// The next leader still has the log. Otherwise this node would get one snapshot after the other, and use none.
 #[test]
 fn a_node_that_gets_the_log_after_all_asks_for_no_more_snapshots() {
