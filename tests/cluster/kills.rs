@@ -305,14 +305,25 @@ fn a_wiped_directory_follows_along_but_counts_in_no_quorum() {
 }
 
 #[test]
-fn a_leader_without_lease_reads_answers_no_read_alone() {
+fn by_default_a_leader_answers_no_read_alone() {
     // With the longest lease, the leader would still answer after the stop of its followers.
-    let leases = ["--lease-promise-ms", "500", "--lease-reads", "off"];
-    let mut cluster = Processes::start_with(3, &[crate::common::timeouts::STEADY, leases].concat());
+    let leases = ["--lease-promise-ms", "500"];
+    let mut cluster = Processes::start_with(3, &[&crate::common::timeouts::STEADY[..], &leases].concat());
     let leader = cluster.leader();
     cluster.client().put("k", "v").unwrap();
     assert_eq!(cluster.client_of(&[leader], WAIT_MAX).get("k").unwrap().expect("it was put").value, "v");
     (1..=3).filter(|node| *node != leader).for_each(|node| cluster.signal(node, Signal::STOP));
     let read = cluster.client_of(&[leader], Duration::from_secs(1)).get("k");
     assert!(read.is_err(), "no majority has confirmed {read:?}");
+}
+
+#[test]
+fn a_leader_reads_alone_with_lease_reads_or_as_the_only_voter() {
+    for (nodes, options) in [(3, &["--lease-reads", "on"][..]), (1, &[])] {
+        let mut cluster = Processes::start_with(nodes, options);
+        eventually("a leader holds its lease", || {
+            let leader = cluster.leader();
+            cluster.client().status(&cluster.address(leader)).is_ok_and(|status| status.holds_lease)
+        });
+    }
 }

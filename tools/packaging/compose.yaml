@@ -15,8 +15,6 @@ x-node: &node
     RAFTKV_NODE_PEER: 1=raftkv-0:5001,2=raftkv-1:5001,3=raftkv-2:5001
     # A node that has lost its volume gets its vote back from the other nodes.
     RAFTKV_NODE_AUTO_REJOIN: "on"
-    # Reads trust no clock, so a paused machine returns no outdated value.
-    RAFTKV_NODE_LEASE_READS: "off"
     # Empty, except while nodes join a recovered cluster.
     RAFTKV_NODE_JOIN: ${JOIN:-}
     RAFTKV_NODE_DATA_DIR: /var/lib/raftkv/data

@@ -121,9 +121,6 @@ spec:
             # A node that has lost its volume gets its vote back from the other nodes.
             - name: RAFTKV_NODE_AUTO_REJOIN
               value: "on"
-            # With "off", reads trust no clock, so a paused machine returns no outdated value.
-            - name: RAFTKV_NODE_LEASE_READS
-              value: "off"
             # The ConfigMap exists only while a pod joins. Unlike a change of this template, it restarts no other pod.
             - name: RAFTKV_NODE_JOIN
               valueFrom:

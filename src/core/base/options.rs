@@ -51,7 +51,6 @@ node_options! {
     Join = "join",
     LeaseDriftPercent = "lease-drift-percent",
     LeasePromiseMs = "lease-promise-ms",
-    LeaseReads = "lease-reads",
     Listen = "listen",
     LogMemoryMib = "log-memory-mib",
     MaxTxnOps = "max-txn-ops",

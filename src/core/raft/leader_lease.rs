@@ -33,8 +33,10 @@
 //! - The leader's disk has lost part of the log, or its state differs from the majority's.
 //! - The leader has tried to hand over in this term (see `transfer`).
 //!
+//! The only voter of a cluster is a majority by itself. Its lease needs neither a promise nor a clock, and so no setting.
+//!
 //! **Limits.** No node can notice that its virtual machine was frozen together with its clock. The operator guarantees
-//! the drift bound.
+//! the drift bound. So a node asks for promises, and gives them, only if its operator has chosen that.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -151,7 +153,6 @@ impl Raft {
     /// another node's ReadIndex request, it is the commit index.
     pub fn lease_until(&self, known: LogIndex) -> Option<Moment> {
         let RoleState::Leader(leading) = &self.state else { return None };
-        self.config.lease?;
         if leading.has_transferred && !mutant(Guard::LeaseEndsWithTransfer) {
             return None; // the successor may be elected at any time, despite all promises
         }

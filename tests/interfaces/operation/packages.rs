@@ -37,7 +37,7 @@ fn check_archive(site: &Site) {
     check_notices(site, "archive/share/raftkv/licenses");
     site.succeed("cd archive/share; ls man/man1/raftkv-node.1 raftkv/alerts.yml bash-completion/completions/raftkv");
     let options = site.succeed("cd archive; bin/raftkv config check --id 1 --config share/raftkv/raftkv.toml");
-    assert!(options.lines().any(|line| line.split_whitespace().take(2).eq(["lease-reads", "off"])), "{options}");
+    assert!(options.lines().any(|line| line.split_whitespace().take(2).eq(["auto-rejoin", "true"])), "{options}");
     site.expect("printf 'PUT a stored\\nGET a\\n' | archive/bin/raftkv demo --timeout-ms 60000", 0, "stored");
 }
 

@@ -207,16 +207,14 @@ fn a_token_ends_with_its_key_or_its_lifetime() {
 
 #[test]
 fn only_the_variable_turns_lease_reads_on() {
-    for (variable, holds_lease) in [(None, false), (Some("on"), true), (Some("off"), false)] {
+    for (variable, uses_lease) in [(None, false), (Some("on"), true), (Some("off"), false)] {
         let mut member = Member::new("one");
         if let Some(value) = variable {
             member.variable("RAFTKV_NODE_LEASE_READS", value);
         }
         member.start();
         gateway(&member).succeed(PUT);
-        // The lease of a single member never ends.
-        let (_, status) = run(Command::new(RAFTKV).arg("status").env("RAFTKV_SERVERS", member.peer_address()));
-        assert!(status.contains("leader"), "{status}");
-        assert_eq!(status.contains("leader (lease)"), holds_lease, "{variable:?}: {status}");
+        let log = member.log();
+        assert_eq!(log.contains("reads by a lease"), uses_lease, "{variable:?}: {log}");
     }
 }

@@ -14,12 +14,10 @@
 //! | `processor` | the processor quota, and the time for which it has stopped the process |
 //! | `process` | the resources that this process uses, for the metrics |
 //! | `monitor` | the thread that measures the scheduling delay and the load |
-//! | `hypervisor` | whether the machine is a virtual one |
 //! | `machine` | facts about the machine, for a support archive |
 
 pub mod allocator;
 mod control_groups;
-pub mod hypervisor;
 mod kernel_files;
 pub mod load_budget;
 pub mod machine;

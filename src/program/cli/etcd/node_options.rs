@@ -89,12 +89,7 @@ pub fn word(error: impl Worded) -> String {
 pub fn read(flags: &Flags) -> Result<NodeArgs, String> {
     let mut arguments: Vec<OsString> = vec!["--id=1".into(), format!("--cluster={CLUSTER_NAME}").into()];
     let in_variables = Sources::arguments_in_variables()?;
-    let is_set = |name: &str| in_variables.iter().any(|(option, _)| option == name);
-    let has_request_timeout = is_set("request-timeout-ms");
-    // etcd's reads trust no clock, so only the operator may choose the leader lease.
-    if !is_set("lease-reads") {
-        arguments.push("--lease-reads=off".into());
-    }
+    let has_request_timeout = in_variables.iter().any(|(option, _)| option == "request-timeout-ms");
     for (option, values) in in_variables {
         if !FROM_VARIABLES.contains(&option.as_str()) {
             let advice = counterpart(&option).map_or(String::new(), |flag| format!(", and use {flag}"));

@@ -68,7 +68,6 @@ pub fn run_node(args: NodeArgs, sources: &Sources) -> ExitCode {
         }
     };
     more.history.resumes_after_compaction = sources.has(NodeOption::HistorySeconds);
-    more.has_default_lease_reads = !sources.has(NodeOption::LeaseReads);
     let filters = std::env::var("RUST_LOG").unwrap_or_default();
     logger(args.id, args.log_level, &filters).init();
     let stop = match prepare_process() {

@@ -5,9 +5,9 @@
 {{- $wildcard := .Values.listenAddress | default "::" | replace "::" "[::]" }}
 {{- $extraHostNames := .Values.extraHostNames | default list }}
 {{- $suffix := printf "%s-peers.$(NAMESPACE).svc" $name }}
-{{- $leaseReads := has .Values.leaseReads (list true "on") | ternary "on" "off" }}
+{{- $leaseReads := has .Values.leaseReads (list true "on") }}
 {{- range .Values.extraEnv }}
-  {{- if and (eq .name "RAFTKV_NODE_LEASE_READS") (or .value .valueFrom) }}{{ $leaseReads = "" }}{{ end }}
+  {{- if and (eq .name "RAFTKV_NODE_LEASE_READS") (or .value .valueFrom) }}{{ $leaseReads = false }}{{ end }}
 {{- end }}
 {{- /* The user may choose another suffix, or none. A member could not start at an address without the suffix. */}}
 {{- range .Values.extraEnv }}
@@ -73,10 +73,9 @@ spec:
             # A node that has lost its volume gets its vote back from the other nodes.
             - name: RAFTKV_NODE_AUTO_REJOIN
               value: "on"
-            {{- with $leaseReads }}
-            # With "off", reads trust no clock, so a paused machine returns no outdated value.
+            {{- if $leaseReads }}
             - name: RAFTKV_NODE_LEASE_READS
-              value: {{ quote . }}
+              value: "on"
             {{- end }}
             # The ConfigMap exists only while a pod joins. Unlike a change of this template, it restarts no other pod.
             - name: RAFTKV_NODE_JOIN

@@ -22,7 +22,6 @@ EXPECTED_WARNINGS = (
     "without TLS",
     "forms a cluster of its own",
     "the options name no peers",
-    "runs on a virtual machine",
     "looks like an unfinished write",
     "no leader for",
     "is no member of the cluster",

@@ -173,7 +173,9 @@ impl EmbeddedCluster {
         self.starts += 1;
         let open = |source| EmbeddedError::Open { id, source };
         let wanted = Wanted { node: id, cluster_name: "embedded".to_string() };
-        let tuning = Tuning { spin: Some(self.spin.at_most()), ..self.settings.tuning.clone() };
+        // All nodes read one clock, so no pause can let a lease outlast its promises.
+        let leases = Some(self.settings.tuning.leases.unwrap_or_default());
+        let tuning = Tuning { spin: Some(self.spin.at_most()), leases, ..self.settings.tuning.clone() };
         // In a real directory, the instance id is random. Here it follows from the seed, so that a test can repeat a
         // run.
         let fresh =

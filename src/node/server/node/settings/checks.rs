@@ -137,7 +137,6 @@ pub fn more(more: &MoreSettings) -> Result<(), SettingsError> {
         memory_bytes_max,
         has_named_buffers: _,
         has_named_log_memory: _,
-        has_default_lease_reads: _,
         connection_sizing: _,
         join: _, // the client library says which address it can't use
     } = more;

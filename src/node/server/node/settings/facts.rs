@@ -36,7 +36,6 @@ pub fn settings_of(tuning: &Tuning, more: &MoreSettings) -> Vec<Fact> {
         memory_bytes_max,
         has_named_buffers: _,
         has_named_log_memory: _,
-        has_default_lease_reads: _,
         connection_sizing: _,
         join,
         history,

@@ -71,8 +71,10 @@ pub struct Tuning {
     pub election_timeout_min: Duration,
     pub election_timeout_max: Duration,
     pub heartbeat: Duration,
-    /// Leader leases, for reads without a round trip. With `None`, this node neither asks for promises nor gives them,
-    /// and every read asks a majority.
+    /// Leader leases, for reads without a round trip. They are safe only on machines that are never paused. With `None`, which is
+    /// the default, this node neither asks for promises nor gives them, and every read asks a majority.
+    ///
+    /// The nodes of an embedded cluster share one clock. So they always have leases, and `None` means the default [`Leases`].
     pub leases: Option<Leases>,
     pub request_timeout: Duration,
     pub persist_stall: Duration,
@@ -110,9 +112,6 @@ pub struct MoreSettings {
     /// The same for [`Tuning::log_memory_bytes_max`].
     #[doc(hidden)]
     pub has_named_log_memory: bool,
-    /// The operator has not chosen [`Tuning::leases`], so the node warns if a pause of its machine could make reads stale.
-    #[doc(hidden)]
-    pub has_default_lease_reads: bool,
     /// Whether the node may refuse connections below [`NetLimits::connections_max`] for lack of memory.
     #[doc(hidden)]
     pub connection_sizing: raftkv_net::BudgetSizing,
@@ -190,7 +189,6 @@ impl Default for MoreSettings {
             memory_bytes_max: None,
             has_named_buffers: false,
             has_named_log_memory: false,
-            has_default_lease_reads: false,
             connection_sizing: raftkv_net::BudgetSizing::Fixed,
             join: Vec::new(),
             named_member: None,
@@ -250,7 +248,7 @@ impl Default for Tuning {
             election_timeout_min: bounds::ELECTION_TIMEOUT_MIN,
             election_timeout_max: bounds::ELECTION_TIMEOUT_MAX,
             heartbeat: bounds::HEARTBEAT_INTERVAL,
-            leases: Some(Leases::default()),
+            leases: None,
             request_timeout: bounds::REQUEST_TIMEOUT,
             persist_stall: bounds::PERSIST_STALL,
             scrub_interval: Some(bounds::SCRUB_INTERVAL),

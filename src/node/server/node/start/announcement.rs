@@ -60,8 +60,7 @@ fn progress_line(read: &ReadSoFar) -> String {
 pub(super) fn log_start(resolved: &ResolvedStart, opened: &OpenedCore) {
     let ResolvedStart { settings, more, tls, .. } = resolved;
     let after_recovery = warnings::after_recovery(resolved, opened);
-    let about_pauses = warnings::about_pauses(resolved, opened);
-    for warning in settings.warnings.iter().chain(&after_recovery).chain(&about_pauses) {
+    for warning in settings.warnings.iter().chain(&after_recovery) {
         log::warn!(target: LOG_TARGET, "{warning}");
     }
     log::info!(target: LOG_TARGET, "log: {}", opened.report());

@@ -4,10 +4,8 @@
 
 use std::sync::Arc;
 
-use raftkv_base::address::is_loopback;
 use raftkv_base::{Members, NodeId, is_same_address, mebibytes};
 use raftkv_disk::FilesInMemory;
-use raftkv_workers::host::hypervisor;
 
 use super::{ResolvedStart, peers_of};
 use crate::node::core::OpenedCore;
@@ -37,27 +35,6 @@ pub(super) fn after_recovery(resolved: &ResolvedStart, opened: &OpenedCore) -> V
         None if resolved.cluster.is_none() => about_files.chain(about_a_new_cluster(&resolved.settings)).collect(),
         None => about_files.collect(),
     }
-}
-
-/// A warning for an operator who has kept the default of `--lease-reads` on a virtual machine. A hypervisor can stop a guest's
-/// clocks, and the guest can't notice that. Nodes that share a machine stop together, so no other leader arises meanwhile.
-pub(super) fn about_pauses(resolved: &ResolvedStart, opened: &OpenedCore) -> Option<String> {
-    let ResolvedStart { settings, more, bootstrap, .. } = resolved;
-    let peers = peers_of(settings, opened.members().unwrap_or(bootstrap));
-    let mut addresses = peers.iter().map(|(_, address)| &**address).chain(more.join.iter().map(String::as_str));
-    let has_distant_peer = addresses.any(|address| is_on_another_host(address, &settings.advertise));
-    (more.has_default_lease_reads && has_distant_peer && hypervisor::is_present()).then(|| {
-        "this node runs on a virtual machine, and lease reads are on by default. After a pause or a migration of the machine, a \
-         leader can return outdated values, and confirm a lock that has ended. Set --lease-reads off on all nodes, or \
-         --lease-reads on to accept that; see raftkv manual how-it-works#leases-and-clocks"
-            .to_string()
-    })
-}
-
-/// Looks up no name, so two names of one machine count as two hosts.
-fn is_on_another_host(address: &str, own_address: &str) -> bool {
-    let host = |address: &str| address.rsplit_once(':').map(|(host, _)| host.to_ascii_lowercase());
-    !is_loopback(address) && host(address) != host(own_address)
 }
 
 /// Warns about `--peer` and `--join`, if the `members` in the log contradict them.
@@ -157,15 +134,6 @@ mod tests {
         let id = members.cluster.to_string();
         for said in ["the peers 2=two:5001; the log knows none", &id, "formed alone", "empty directory"] {
             assert!(warning.contains(said), "{said:?} is missing: {warning}");
-        }
-    }
-
-    #[test]
-    fn a_peer_on_loopback_or_at_the_own_host_shares_the_machine() {
-        for (address, is_distant) in
-            [("127.0.0.2:5002", false), ("localhost:5002", false), ("ONE:5002", false), ("two:5001", true)]
-        {
-            assert_eq!(is_on_another_host(address, "one:5001"), is_distant, "{address}");
         }
     }
 

@@ -144,9 +144,9 @@ pub struct NodeArgs {
     pub heartbeat_ms: u64,
 
     /// Whether the leader may answer reads without asking the other nodes. It does so while a majority has promised to
-    /// elect no other leader. Turn this off if a machine can be paused, or if clock rates may differ by more than
-    /// --lease-drift-percent
-    #[arg(long, value_name = "on|off", value_parser = on_or_off, default_value = "on", action = clap::ArgAction::Set)]
+    /// elect no other leader. Turn this on only if no machine is ever paused or migrated, and if clock rates differ by at
+    /// most --lease-drift-percent
+    #[arg(long, value_name = "on|off", value_parser = on_or_off, default_value = "off", action = clap::ArgAction::Set)]
     pub lease_reads: bool,
 
     /// For --lease-reads: how long a node promises to elect no other leader, in milliseconds. It must be less than the

@@ -110,11 +110,13 @@ fn timings_and_sizes_must_fit_together() {
     assert!(refusal("--id 1 --election-timeout-min-ms 300").contains("must be less than"));
     assert!(refusal("--id 1 --heartbeat-ms 76").contains("1 to 75"));
     assert!(refusal("--id 1 --heartbeat-ms 0").contains("--heartbeat-ms 0"));
-    assert!(refusal("--id 1 --lease-promise-ms 150").contains("less than --election-timeout-min-ms 150"));
-    assert!(refusal("--id 1 --lease-promise-ms 50").contains("more than --heartbeat-ms 50"));
-    assert!(refusal("--id 1 --lease-promise-ms 501").contains("use 1 to 500"));
+    assert!(
+        refusal("--id 1 --lease-reads on --lease-promise-ms 150").contains("less than --election-timeout-min-ms 150")
+    );
+    assert!(refusal("--id 1 --lease-reads on --lease-promise-ms 50").contains("more than --heartbeat-ms 50"));
+    assert!(refusal("--id 1 --lease-reads on --lease-promise-ms 501").contains("use 1 to 500"));
+    assert!(refusal("--id 1 --lease-reads on --lease-drift-percent 91").contains("use 0 to 90"));
     assert!(refusal("--id 1 --lease-drift-percent 91").contains("use 0 to 90"));
-    assert!(refusal("--id 1 --lease-reads off --lease-drift-percent 91").contains("use 0 to 90"));
     let huge = u64::MAX;
     assert!(refusal(&format!("--id 1 --segment-mib {huge}")).contains(&format!("--segment-mib {huge} is out")));
     assert!(refusal(&format!("--id 1 --scrub-hours {huge}")).contains(&format!("--scrub-hours {huge} is out")));
@@ -127,18 +129,18 @@ fn timings_and_sizes_must_fit_together() {
 }
 
 #[test]
-fn leases_follow_the_election_timeout_and_can_be_turned_off() {
+fn leases_are_off_by_default_and_follow_the_election_timeout() {
     let promise = |options: &str| {
         let node = parse(options);
         let min = Duration::from_millis(node.election_timeout_min_ms);
         node.leases().map(|leases| leases.promise(min).as_millis())
     };
-    assert_eq!(promise("--id 1"), Some(120));
-    let slow = "--id 1 --election-timeout-max-ms 9000 --election-timeout-min-ms";
+    assert_eq!(promise("--id 1 --lease-reads on"), Some(120));
+    let slow = "--id 1 --lease-reads on --election-timeout-max-ms 9000 --election-timeout-min-ms";
     assert_eq!(promise(&format!("{slow} 600")), Some(480));
     assert_eq!(promise(&format!("{slow} 3000")), Some(500));
-    assert_eq!(promise("--id 1 --lease-promise-ms 90"), Some(90));
-    assert_eq!(promise("--id 1 --lease-reads off"), None);
+    assert_eq!(promise("--id 1 --lease-reads on --lease-promise-ms 90"), Some(90));
+    assert_eq!(promise("--id 1"), None);
     let rare = warnings(&parse(&format!("{slow} 3000 --heartbeat-ms 1000")));
     assert!(rare.iter().any(|warning| warning.contains("a lease of 450 ms runs out")), "{rare:?}");
 }

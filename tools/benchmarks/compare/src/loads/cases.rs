@@ -50,9 +50,9 @@ pub enum AskedNode {
 /// How raftkv runs.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Mode {
-    /// `raftkv node`, with frames and lease reads.
+    /// `raftkv node`, with frames.
     Native,
-    /// `raftkv etcd`, with gRPC and without lease reads. etcd gets the same flags and conditions.
+    /// `raftkv etcd`, with gRPC. etcd gets the same flags and conditions.
     AsEtcd(Conditions),
 }
 

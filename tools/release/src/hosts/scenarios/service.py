@@ -18,7 +18,7 @@ PEERS = 'peer = ["1=one:5001", "2=two:5001", "3=three:5001"]'
 # The same package with a lower version stands in for an earlier release. Up to 0.3.4, the configuration was a conffile.
 MAKE_EARLIER_DEB = f"""
 dpkg-deb --raw-extract raftkv_*.deb unpacked
-grep -v lease-reads unpacked/usr/share/raftkv/raftkv.toml >unpacked{CONFIG}
+grep -v auto-rejoin unpacked/usr/share/raftkv/raftkv.toml >unpacked{CONFIG}
 echo {CONFIG} >unpacked/DEBIAN/conffiles
 sed -i 's/^Version: .*/&~earlier/' unpacked/DEBIAN/control
 mkdir earlier
@@ -83,7 +83,7 @@ def remove_and_purge(node: Host) -> None:
     node.expect("stat --format %U /var/lib/raftkv/data/identity", "raftkv")
 
     node.run("apt install ./raftkv_*.deb")
-    node.run(f"cat {CONFIG}", prints='lease-reads = "off"')
+    node.run(f"cat {CONFIG}", prints="auto-rejoin = true")
 
 
 @scenario(INSTALL_ARCHIVE, RESTORE_AS_ROOT)

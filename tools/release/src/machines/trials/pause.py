@@ -3,17 +3,14 @@
 A client has asked the old leader for both by the time that it continues.
 """
 
-import re
-
 from src.processes import ServerError
 
 from .. import Violation
 from ..cluster import Cluster
 from ..lab import Lab
-from ..node import Connection, Node
+from ..node import Connection
 
 ROUNDS = 3
-WARNING = "this node runs on a virtual machine"
 
 
 def expect(connection: Connection, line: str, expected: str) -> None:
@@ -49,20 +46,7 @@ def pause_leader(cluster: Cluster, loses_packets: bool) -> str:
     return report
 
 
-def check_warning(node: Node) -> None:
-    """Only a node without a setting warns of pauses. It knows its peers from its log."""
-    if node.has_logged(WARNING):
-        raise Violation("a node with a setting for lease reads has warned")
-    node.kill()
-    node.command = re.sub(r"--(config|peer|lease-reads) \S+", "", node.command)
-    node.start()
-    node.await_service()
-    if sum(WARNING in line for line in node.process.output()) != 1:
-        raise Violation("a node without a setting for lease reads has not warned once")
-
-
 def run(lab: Lab) -> str:
     cluster = Cluster(lab, "--lease-reads on" if lab.plants_fault else "")
     reports = [pause_leader(cluster, loses_packets) for _ in range(ROUNDS) for loses_packets in (False, True)]
-    check_warning(cluster.members[1].node)
     return "\n".join(reports)
