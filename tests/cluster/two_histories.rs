@@ -11,8 +11,15 @@ use crate::copied_directory::copy_directory;
 
 const PROBLEM: &str = "two histories exist";
 
+/// Where node 1 is while the other history begins.
+#[derive(Clone, Copy)]
+enum Absence {
+    Frozen,
+    Stopped,
+}
+
 /// Only node 1 has the key `order`, and only the others have `later`. Node 1 has restarted since it noticed that.
-fn with_two_histories() -> Site {
+fn with_two_histories(absence: Absence) -> Site {
     let mut site = Site::prepare(3).start(&["--auto-rejoin", "--compatible-with", "0.3.4"]);
     let images = [2, 3].map(|node| (node, site.path(&format!("image{node}"))));
     let cluster = &mut site.cluster;
@@ -26,7 +33,10 @@ fn with_two_histories() -> Site {
     }
     cluster.client().put("order", "paid").unwrap();
     cluster.converge();
-    cluster.signal(1, Signal::STOP);
+    match absence {
+        Absence::Frozen => cluster.signal(1, Signal::STOP),
+        Absence::Stopped => assert_eq!(cluster.stop(1), Some(0)),
+    }
     for (node, image) in &images {
         cluster.kill(*node);
         fs::remove_dir_all(cluster.data_dir(*node)).unwrap();
@@ -34,7 +44,10 @@ fn with_two_histories() -> Site {
     }
     images.iter().for_each(|(node, _)| cluster.spawn(*node));
     cluster.client_of(&[2, 3], WAIT_MAX).put("later", "paid").unwrap();
-    cluster.signal(1, Signal::CONT);
+    match absence {
+        Absence::Frozen => cluster.signal(1, Signal::CONT),
+        Absence::Stopped => cluster.spawn(1),
+    }
     cluster.await_log(1, PROBLEM, 1);
     assert_eq!(cluster.stop(1), Some(0));
     let reports = cluster.log(1).matches(PROBLEM).count();
@@ -49,7 +62,7 @@ fn keys(site: &Site, node: usize) -> String {
 
 #[test]
 fn the_only_copy_of_acknowledged_writes_outlasts_a_restart_and_can_be_recovered() {
-    let mut site = with_two_histories();
+    let mut site = with_two_histories(Absence::Stopped);
     let (status, said) = site.shell("raftkv status --check");
     assert!(status != 0 && said.contains("raftkv recover") && said.contains("give this copy up"), "{said}");
     eventually("node 1 shows the revision of its history", || {
@@ -71,7 +84,7 @@ fn the_only_copy_of_acknowledged_writes_outlasts_a_restart_and_can_be_recovered(
 
 #[test]
 fn a_node_that_gives_its_history_up_rejoins_the_others() {
-    let mut site = with_two_histories();
+    let mut site = with_two_histories(Absence::Frozen);
     site.cluster.kill(1);
     fs::remove_dir_all(site.cluster.data_dir(1)).unwrap();
     site.cluster.spawn(1);

@@ -30,7 +30,7 @@ fn rows() -> Vec<Row> {
 }
 
 /// The number of known bugs. It keeps a row from getting lost, also a row that has no guard.
-const BUGS: usize = 295;
+const BUGS: usize = 296;
 
 #[test]
 fn every_known_bug_is_described_once_and_its_rows_stand_together() {

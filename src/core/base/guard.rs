@@ -222,6 +222,8 @@ guards! {
     RestCapped,
     /// A node that has met a second history still knows that after a restart.
     ConflictRecorded,
+    /// A restarted node still knows which of its entries are committed, and so notices a second history.
+    CommitRecorded,
     /// A new segment's name is made durable.
     NameSynced,
     /// A node starts although the log ends in an unfinished write.

@@ -183,6 +183,7 @@ impl Raft {
         self.membership.on_truncated(from);
         self.repair.on_truncated(from);
         self.verified = self.verified.min(from.prev());
+        self.recorded_commit = self.recorded_commit.min(from.prev());
         out.truncated_from = Some(out.truncated_from.map_or(from, |lowest| lowest.min(from)));
     }
 

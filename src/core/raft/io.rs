@@ -63,7 +63,7 @@ use raftkv_base::{
     Entry, EntryId, EntryKind, HardState, InstanceId, LogIndex, Members, NodeId, PersistSeq, Role, Space, Term,
 };
 
-use super::{HistoryConflict, LeaderLeaseConfig, Message};
+use super::{CommitRecord, HistoryConflict, LeaderLeaseConfig, Message};
 
 /// The settings of a node. Durations and bounds may differ between nodes.
 #[derive(Clone, Debug)]
@@ -108,6 +108,8 @@ pub struct Recovered {
     pub damage: LogDamage,
     /// The [`Outputs::conflict`] of an earlier process.
     pub conflict: Option<HistoryConflict>,
+    /// A [`Raft::commit_record`](super::Raft::commit_record) of an earlier process.
+    pub commit: Option<CommitRecord>,
 }
 
 impl Recovered {

@@ -130,7 +130,7 @@ use agreement::Agreement;
 pub use agreement::{Check, StateDigest};
 use commit::Delivery;
 use compaction::Compaction;
-pub use conflict::HistoryConflict;
+pub use conflict::{CommitRecord, HistoryConflict};
 use delays::Delays;
 use durability::Durability;
 use election::Ballot;
@@ -197,6 +197,8 @@ pub struct Raft {
     promised_until: Moment,
     /// The paper's commitIndex: the last entry that this node knows to be committed.
     commit: LogIndex,
+    /// The commit index that an earlier process has recorded. It only serves to notice another history (see `conflict`).
+    recorded_commit: LogIndex,
     /// The paper's leaderCommit: the commit index in the last append of a leader.
     leader_commit: LogIndex,
     delivery: Delivery,
@@ -297,6 +299,7 @@ impl Raft {
             has_caught_up: false,
             promised_until: Moment::ZERO,
             commit: applied,
+            recorded_commit: LogIndex::ZERO,
             leader_commit: LogIndex::ZERO,
             delivery: Delivery::new(applied),
             read_index_requests,
@@ -312,6 +315,7 @@ impl Raft {
         };
         #[cfg(feature = "mutants")]
         raft.mutant_commit_recovered_log();
+        raft.restore_commit_record(recovered.commit);
         raft.restore_commit_of_conflict();
         raft.remember_promise(now);
         if !raft.membership.is_alone() {

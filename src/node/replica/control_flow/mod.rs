@@ -402,6 +402,11 @@ impl Replica {
         self.turn.cluster.raft().health()
     }
 
+    /// See [`raftkv_raft::Raft::commit_record`].
+    pub fn commit_record(&self) -> Option<raftkv_raft::CommitRecord> {
+        self.turn.cluster.raft().commit_record()
+    }
+
     pub fn has_history_conflict(&self) -> bool {
         self.turn.cluster.raft().history_conflict().is_some()
     }

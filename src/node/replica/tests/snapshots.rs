@@ -88,7 +88,7 @@ fn a_lost_entry_that_others_have_dropped_does_not_keep_a_node_from_voting() {
     let missing = vec![MissingEntry { index: LogIndex(4), term: Term(1), checksum: None }];
     let damage = LogDamage { suspect: true, end_uncertain: false, missing };
     let (members, applied) = (vec![(LogIndex(1), members().into())], LogIndex(6));
-    let mut rig = Rig::recovered(Recovered { hard_state, log, members, applied, damage, conflict: None }, 0);
+    let mut rig = Rig::recovered(Recovered { hard_state, log, members, applied, damage, ..Recovered::default() }, 0);
     let absent = vec![(id(4, 1), Absence::Dropped)];
     let told = rig.receive(2, 1, Body::Refilled { entries: Vec::new(), absent, catch_up_target: None });
     assert_eq!((told.raft.log_begins_after, told.raft.cleared), (Some(id(6, 1)), true));
@@ -585,7 +585,8 @@ fn with_a_lost_entry(members: Members) -> Rig {
     let damage = LogDamage { suspect: true, end_uncertain: false, missing };
     let (members, applied) = ((LogIndex(1), Arc::new(members)), LogIndex(6));
     let history = vec![members.clone()];
-    let mut rig = Rig::recovered(Recovered { hard_state, log, members: history, applied, damage, conflict: None }, 0);
+    let mut rig =
+        Rig::recovered(Recovered { hard_state, log, members: history, applied, damage, ..Recovered::default() }, 0);
     let LoadedState { about, store } = state();
     let loaded = LoadedState { about: SnapshotAbout { last: id(6, 1), members, ..about }, store };
     rig.turn(|replica, effects| replica.on_state_loaded(loaded, effects));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raftkv_base::{EntryId, HardState, Role};
-use raftkv_raft::{HistoryConflict, LogTail, SnapshotPart};
+use raftkv_raft::{CommitRecord, HistoryConflict, LogTail, SnapshotPart};
 
 use super::*;
 
@@ -48,6 +48,62 @@ fn a_contradicted_node_keeps_its_log_and_neither_votes_nor_serves() {
             assert_keeps_out(&mut compacted(Some(conflict)));
         }
     }
+}
+
+/// A restarted node that has not applied its entries 2 to 4 of term 2 yet.
+fn restarted(commit: Option<CommitRecord>) -> Rig {
+    let term_runs = vec![(LogIndex(1), Term(1)), (LogIndex(2), Term(2))];
+    let recovered = Recovered {
+        hard_state: HardState { term: Term(2), vote: None },
+        log: LogTail { term_runs, last_index: LogIndex(4), ..LogTail::default() },
+        members: vec![(LogIndex(1), Arc::new(members()))],
+        commit,
+        ..Recovered::default()
+    };
+    Rig::recovered(recovered, 0)
+}
+
+fn record(index: u64, term: u64) -> Option<CommitRecord> {
+    Some(CommitRecord { committed: noop(index, term).id(), leader: Some(node(2)) })
+}
+
+#[test]
+fn a_restarted_node_keeps_the_entries_up_to_its_commit_record() {
+    for (commit, is_conflict) in [(record(3, 2), true), (record(2, 2), false), (record(3, 1), false), (None, false)] {
+        let mut rig = restarted(commit);
+        let effects = rig.append(3, 3, (2, 2), vec![noop(3, 3)], 0);
+        assert_eq!(effects.raft.conflict.is_some(), is_conflict, "{commit:?}");
+        assert_eq!(rig.replica.view().last, LogIndex(if is_conflict { 4 } else { 3 }));
+    }
+}
+
+#[test]
+fn a_restarted_node_follows_no_second_leader_of_its_recorded_term() {
+    for (leader, is_conflict) in [(2, false), (3, true)] {
+        let effects = restarted(record(4, 2)).append(leader, 2, (4, 2), Vec::new(), 4);
+        assert_eq!(effects.raft.conflict.is_some(), is_conflict);
+    }
+}
+
+#[test]
+fn a_commit_is_recorded_only_once_the_term_that_has_revealed_it_is_durable() {
+    let mut rig = restarted(None);
+    let body = Body::Append {
+        prev_index: LogIndex(4),
+        prev_term: Term(2),
+        entries: Vec::new(),
+        commit: LogIndex(4),
+        round: 0,
+    };
+    let message = Message { from: node(3), to: node(1), instance: instance(3), term: Term(4), body };
+    let mut effects = Effects::default();
+    rig.replica.begin_turn(rig.now);
+    rig.replica.on_net(FromNet::Raft { message }, &mut effects);
+    rig.replica.end_turn(ApplyPolicy::Now, &mut effects);
+    assert_eq!((rig.replica.view().commit, rig.replica.commit_record()), (LogIndex(4), None));
+    let seq = effects.raft.persists.last().expect("the term goes to the disk").seq;
+    rig.on_disk(DiskEvent::Persisted { seq });
+    assert_eq!(rig.replica.commit_record().map(|record| record.committed), Some(noop(4, 2).id()));
 }
 
 #[test]

@@ -11,7 +11,7 @@
 //! | `log_activity` | tells the jobs for snapshots, images and segments whether the log needs the disk |
 //! | `reclaiming`, `space_needs`, `unsaved_history` | frees space on a full disk; the space that a snapshot needs; a history for which the disk had no space |
 //! | `scrubbing`, `repairing` | the schedule of the scrub; restores lost entries |
-//! | `recording` | records the cluster id, and that two histories exist |
+//! | `recording` | records the cluster id, the commit index, and that two histories exist |
 //! | `failure` | the errors that end the node |
 //! | `slow_log` | the slow requests of this node, and their causes |
 //! | `storage`, `report` | which data this node stores; facts for a support archive |
@@ -49,7 +49,7 @@ use raftkv_base::limits::FETCH_BYTES_MAX;
 use raftkv_base::{ClusterId, Entry, EntryId, LogIndex, Moment, NodeId, Revision, Space, SpaceShortage, lowered};
 use raftkv_disk::{DataDir, Disk, LogReader, Pace, Repairer, SegmentJob, Snapshot};
 use raftkv_kv::Frozen;
-use raftkv_raft::{DiskEvent, Fetch, HistoryConflict, SnapshotPart, SnapshotRead};
+use raftkv_raft::{CommitRecord, DiskEvent, Fetch, HistoryConflict, SnapshotPart, SnapshotRead};
 use raftkv_replica::jobs::{FrozenState, NodeRequest, ReclaimTask};
 use raftkv_threads::Inbox;
 use repairing::report_unrequested_repair;
@@ -85,6 +85,8 @@ pub enum BackgroundEvent {
     RecordCluster {
         cluster: ClusterId,
     },
+    /// Record how far the log is committed.
+    RecordCommit(CommitRecord),
     /// Record that two histories exist.
     RecordConflict(HistoryConflict),
     /// Write lost entries back to their old offsets.
@@ -281,6 +283,7 @@ impl Background {
             BackgroundEvent::Fetch(fetch) => self.fetch(now, fetch, lowered!(FETCH_BYTES_MAX), outbox),
             BackgroundEvent::FetchForLearners(fetch) => self.send(now, WantedPart::Log(fetch), outbox),
             BackgroundEvent::RecordCluster { cluster } => self.record_cluster(now, cluster)?,
+            BackgroundEvent::RecordCommit(record) => self.record_commit(now, record),
             BackgroundEvent::RecordConflict(conflict) => self.record_conflict(now, conflict)?,
             BackgroundEvent::Repair { entries } => self.repair(&entries, outbox)?,
             BackgroundEvent::RetryRepair => {

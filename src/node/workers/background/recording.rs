@@ -2,7 +2,7 @@
 
 use raftkv_base::{ClusterId, Moment};
 use raftkv_disk::{OpenError, is_full, may_lose_names};
-use raftkv_raft::HistoryConflict;
+use raftkv_raft::{CommitRecord, HistoryConflict};
 
 use super::failure::{Task, TaskFailure};
 use super::{Background, FULL_RETRY, LOG_TARGET, PROBLEMS_REPORT_INTERVAL};
@@ -16,6 +16,17 @@ impl Background {
             Err(error) => return Err(Task::RecordCluster.failed(error)),
         }
         Ok(())
+    }
+
+    /// The node works without this record, and the next one makes up for it. Other jobs report a full disk.
+    pub(super) fn record_commit(&mut self, now: Moment, record: CommitRecord) {
+        if let Err(error) = self.data_dir.record_commit(record)
+            && !is_full(&error)
+            && now >= self.silent_until
+        {
+            log::warn!(target: LOG_TARGET, "the directory can't record how far the log is committed: {error}");
+            self.silent_until = now + PROBLEMS_REPORT_INTERVAL;
+        }
     }
 
     /// A refused write does not end the node, because a start without the conflict file would drop the node's history.

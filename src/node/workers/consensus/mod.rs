@@ -13,9 +13,11 @@
 //! | `events`, `handling`, `dispatching` | the events of a turn; their way to the replica; the effects' way to the other threads |
 //! | `thread` | the loop that waits for the inbox, and runs the turns |
 //! | `timer` | when a turn includes a tick, and how long the thread may sleep |
+//! | `commit_recorder` | when the node records its commit index |
 //! | `compression` | the pace at which the thread compresses the history |
 //! | `incidents`, `tracer` | the evidence about slow requests; the steps of traced requests |
 
+mod commit_recorder;
 mod compression;
 mod dispatching;
 mod events;
@@ -41,6 +43,7 @@ use raftkv_raft::{Body, DiskEvent};
 use raftkv_replica::{ApplyPolicy, Effects, Replica};
 use raftkv_threads::WokenBy;
 
+use self::commit_recorder::CommitRecorder;
 use self::compression::CompressionPacer;
 pub use self::events::ConsensusEvent;
 use self::incidents::IncidentDetector;
@@ -74,6 +77,8 @@ pub struct Consensus {
     observers: Option<(IncidentDetector, Tracer)>,
     /// `None`: the history stays plain.
     compression: Option<CompressionPacer>,
+    /// `None`: the node is volatile.
+    commit_recorder: Option<CommitRecorder>,
     /// The last trim of the history that was reported to the snapshot in progress. `None`: no snapshot is in progress.
     reported_trim: Option<Revision>,
     /// The node keeps its data only in memory: see [`Consensus::volatile`].
@@ -140,6 +145,7 @@ impl Consensus {
             meter: ConsensusMeter::default(),
             observers: None,
             compression: None,
+            commit_recorder: Some(CommitRecorder::default()),
             reported_trim: None,
             is_volatile: false,
         }
@@ -148,7 +154,7 @@ impl Consensus {
     /// A volatile node keeps its data only in memory, and so has no wal thread. This struct then acknowledges each
     /// persist at once.
     pub fn volatile(self, is_volatile: bool) -> Consensus {
-        Consensus { is_volatile, ..self }
+        Consensus { is_volatile, commit_recorder: self.commit_recorder.filter(|_| !is_volatile), ..self }
     }
 
     /// Compresses the history in `shared`, which must be the state of the replica.
@@ -217,12 +223,18 @@ impl Consensus {
         if self.is_ready_to_stop(now) {
             self.replica.give_up(&mut self.effects);
             self.dispatch_effects(outbox);
+            if let Some(recorder) = &mut self.commit_recorder {
+                recorder.record(now, &self.replica, outbox);
+            }
             return AfterTurn::End(End::Stopped);
         }
         self.dispatch_effects(outbox);
         // No reply waits for the steps below.
         if kind == TurnKind::Tick {
             self.report_trim(outbox);
+            if let Some(recorder) = &mut self.commit_recorder {
+                recorder.on_tick(now, &self.replica, outbox);
+            }
         }
         self.compress_history(now, kind);
         AfterTurn::Another

@@ -9,6 +9,7 @@
 //!   snapshot/     snapshots of the state (see `snapshot`)
 //!   backup        the last backup of the data (see `last_backup`)
 //!   suspect       exists while the node can't vouch for its whole log (see `suspect_file`)
+//!   commit        how far the log is known to be committed (see `commit_file`)
 //!   conflict      exists if the cluster has another history than this log (see `conflict_file`)
 //!   before-recovery-ID/   the files of an earlier cluster (see `replaced_directory`)
 //! ```
@@ -24,14 +25,14 @@ use std::sync::Arc;
 use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{MEMBER_FOLDER_LEVEL, data_format_of};
 use raftkv_base::{ClusterId, InstanceId, NodeId};
-use raftkv_raft::HistoryConflict;
+use raftkv_raft::{CommitRecord, HistoryConflict};
 
-use super::conflict_file;
 use super::etcd_directory::{checked_node_folder, has_flat_fence, is_node_folder_in_member, node_folder};
 pub use super::identity::Wanted;
 use super::identity::{IDENTITY_FILE, Identity, IdentityFile};
 use super::lock::{DirectoryLock, LOCK_FILE, LockState, lock};
 use super::ownership::{check_writable, explained_error};
+use super::{commit_file, conflict_file};
 use crate::disk::files_in_memory::{FilesInMemory, LimitedDisk};
 use crate::disk::real::{RealDisk, sync_directory};
 use crate::disk::{Disk, file_error};
@@ -176,7 +177,13 @@ impl DataDir {
         let mut opened = Wal::open_with_progress(self.disk(), settings, self.cluster_id(), progress)?;
         opened.wal.raise_format_in(self.identity.clone());
         opened.recovered.conflict = conflict_file::recover(&*self.disk, self.instance(), &opened.recovered.log)?;
+        opened.recovered.commit = commit_file::read(&*self.disk, self.instance())?;
         Ok(opened)
+    }
+
+    /// Records the commit index for a later [`DataDir::open_log`]. The record becomes durable when the system writes it back.
+    pub fn record_commit(&self, record: CommitRecord) -> io::Result<()> {
+        commit_file::write(&*self.disk, self.instance(), record)
     }
 
     /// Records durably that two histories exist. Each later [`DataDir::open_log`] reports it.

@@ -16,8 +16,7 @@ use raftkv_api::TakenBackup;
 use raftkv_base::{LogIndex, Revision};
 
 use super::identity::{field, sealed};
-use crate::disk::{Disk, read_small, replace_small};
-use crate::wal::window::unreadable;
+use crate::disk::{Disk, read_note, replace_small};
 
 pub(super) const BACKUP_FILE: &str = "backup";
 /// A longer file is damaged.
@@ -25,13 +24,7 @@ const BACKUP_BYTES_MAX: u64 = 1024;
 
 /// `None`: there was no backup, or the file is damaged.
 pub fn read_last_backup(disk: &dyn Disk) -> io::Result<Option<TakenBackup>> {
-    if !disk.list("")?.iter().any(|name| name == BACKUP_FILE) {
-        return Ok(None);
-    }
-    match read_small(disk, BACKUP_FILE, BACKUP_BYTES_MAX) {
-        Ok(bytes) => Ok(decode(&bytes)),
-        Err(error) => unreadable(error).map(|_| None),
-    }
+    Ok(read_note(disk, BACKUP_FILE, BACKUP_BYTES_MAX)?.and_then(|text| decode(&text)))
 }
 
 /// The file is durable when this returns.
@@ -44,9 +37,8 @@ fn encode(backup: &TakenBackup) -> String {
     sealed(&format!("raftkv backup\nindex: {index}\nrevision: {revision}\nended: {ended_ms}\n"))
 }
 
-/// `None` if the backup does not encode to exactly the same bytes.
-fn decode(bytes: &[u8]) -> Option<TakenBackup> {
-    let text = str::from_utf8(bytes).ok()?;
+/// `None` if the backup does not encode to exactly the same text.
+fn decode(text: &str) -> Option<TakenBackup> {
     let number = |name| field(text, name)?.parse().ok();
     let backup = TakenBackup::new(LogIndex(number("index")?), Revision(number("revision")?), number("ended")?);
     (encode(&backup) == text).then_some(backup)

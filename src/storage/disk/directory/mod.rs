@@ -7,12 +7,13 @@
 //! | `owner` | the id of a node whose options name none |
 //! | `ownership/` | root works as the Unix user of the directory; the explanation of a denied access |
 //! | `obsolete` | frees the space of dropped snapshots and segments in steps |
-//! | `conflict_file` | keeps a node out of a cluster that has another history |
+//! | `commit_file`, `conflict_file` | lets a restarted node notice another history; keeps the node out of a cluster that has one |
 //! | `last_backup` | the last backup, for `raftkv status` |
 //! | `new_directory`, `replaced_directory` | put the files of a restore or of a recovery in place, safely across a crash |
 //! | `etcd_directory/` | the files of a node that runs as etcd: their location in `member`, a takeover, and the fence against etcd |
 //! | `inspect/` | says what a directory holds, without changing it |
 
+mod commit_file;
 pub(crate) mod conflict_file;
 pub(crate) mod data_dir;
 pub(crate) mod etcd_directory;

@@ -21,6 +21,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use crate::wal::sector::BLOCK_BYTES;
+use crate::wal::window::unreadable;
 
 /// A directory and its files. Names are relative to the directory, with `/` between a folder and a file; `""` is the
 /// directory itself. A change of a name (create, rename, remove) is durable only after `sync_dir` of its folder has
@@ -182,6 +183,17 @@ pub(super) fn read_small(disk: &dyn Disk, name: &str, bytes_max: u64) -> io::Res
     let mut bytes = vec![0; usize::try_from(length).expect("bounded just above")];
     file.read_at(0, &mut bytes)?;
     Ok(bytes)
+}
+
+/// Reads a small text file that the node can do without. `None`: the file is missing, too long, unreadable or no text.
+pub(super) fn read_note(disk: &dyn Disk, name: &str, bytes_max: u64) -> io::Result<Option<String>> {
+    if !disk.list("")?.iter().any(|listed| listed == name) {
+        return Ok(None);
+    }
+    match read_small(disk, name, bytes_max) {
+        Ok(bytes) => Ok(String::from_utf8(bytes).ok()),
+        Err(error) => unreadable(error).map(|_| None),
+    }
 }
 
 /// Replaces a small file so that either the old or the new one exists at any moment. It writes the new file beside the

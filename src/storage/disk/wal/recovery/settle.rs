@@ -120,7 +120,7 @@ impl ScannedLog {
             }
             None => (LogIndex::ZERO, with_earlier(snapshots.members.clone(), members)),
         };
-        let recovered = Recovered { hard_state: slots.state(), log, applied, members, damage, conflict: None };
+        let recovered = Recovered { hard_state: slots.state(), log, applied, members, damage, ..Recovered::default() };
         let tag = SectorTag { incarnation, batch: self.walk.batch };
         let previous = self.walk.previous;
         let active = self.active;
