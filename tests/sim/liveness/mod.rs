@@ -23,7 +23,7 @@ use crate::slow_election::SlowElection;
 const SERVES: &str = "a majority without faults serves and converges";
 const DRAINS: &str = "each request gets its turn, and returns its charge";
 
-/// One of the moments at which [`World::check_converged`] runs.
+/// A multiple of the time between two runs of [`World::check_converged`].
 const OPTIONS_RENEWED_AFTER: Time = 10 * SECOND;
 
 #[derive(Default)]
@@ -32,6 +32,8 @@ pub struct Liveness {
     /// The nodes without faults, until the healing begins.
     pub majority: Vec<usize>,
     catch_up: CatchUp,
+    /// The members for which the operator has last renewed the options.
+    renewed_for: Option<Arc<Members>>,
     /// By slot, for the fit nodes.
     jobs: BTreeMap<usize, NodeJobs>,
     pub slow_election: Option<SlowElection>,
@@ -148,7 +150,13 @@ impl World {
     }
 
     /// A change of the members that was under way at the end of the faults may have made the options outdated again.
+    /// The renewal can let the next change go on, so it may be needed again.
     fn renew_options(&mut self) {
+        let members = self.checks.roster.members().cloned();
+        if members.is_some() && members == self.liveness.renewed_for {
+            return;
+        }
+        self.liveness.renewed_for = members;
         for at in self.liveness.majority.clone() {
             if self.nodes[at].is_up() && self.depends_on_options(at) {
                 self.kill(at);
@@ -169,7 +177,7 @@ impl World {
         if self.drop_refused_nodes() && !self.are_enough(&self.liveness.majority) {
             return self.end_unhealed(Unhealed::NoIntactMajority);
         }
-        if self.now == self.liveness.faults_ended_at + OPTIONS_RENEWED_AFTER {
+        if (self.now - self.liveness.faults_ended_at).is_multiple_of(OPTIONS_RENEWED_AFTER) {
             self.renew_options();
         }
         let running = self.liveness.majority.iter().filter_map(|at| self.nodes[*at].replica());
