@@ -11,6 +11,7 @@ mod hold;
 mod hostile;
 mod kills;
 mod leader;
+mod lost_sender;
 mod members;
 mod memory;
 #[cfg(target_os = "linux")]

@@ -15,7 +15,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use raftkv_base::guard::{Guard, asserting, mutant};
-use raftkv_base::{LogIndex, Moment, NodeId};
+use raftkv_base::{LogIndex, Moment, NodeId, Term};
 
 use super::{Outputs, Raft, RoleState, quorum};
 use crate::limits::DIGESTS_REMEMBERED;
@@ -49,8 +49,8 @@ pub(super) struct Agreement {
     /// Nodes whose digest differed from the majority's, and the entry after which it did.
     differing: BTreeMap<NodeId, LogIndex>,
     confirmed: LogIndex,
-    /// The last entry on whose digest a majority has agreed. This node may not have applied it.
-    agreed_index: LogIndex,
+    /// The last entry on whose digest a majority has agreed, and the term in which this node has learned that. It may not have applied it.
+    agreed_index: (Term, LogIndex),
     /// This node's own state is wrong, since this entry at the latest.
     diverged: Option<LogIndex>,
     /// The driver knows that.
@@ -129,10 +129,11 @@ impl Raft {
         self.agreement.confirmed > LogIndex::ZERO && self.has_right_state()
     }
 
-    /// The last entry that a majority has applied, as far as this node knows. Unlike the commit index, it also advances while this
-    /// node takes no entries.
+    /// The last entry that a majority has applied, according to this term's leader. Unlike the commit index, it also advances while this
+    /// node takes no entries. A former leader's word does not count, because a restarted successor may not reach that state without this node.
     pub fn agreed_index(&self) -> LogIndex {
-        self.agreement.agreed_index
+        let (term, index) = self.agreement.agreed_index;
+        if term == self.hard_state.term { index } else { LogIndex::ZERO }
     }
 
     /// On a leader: the nodes whose state differs from the majority's, and the entry after which it did.
@@ -194,7 +195,7 @@ impl Raft {
     }
 
     fn compare(&mut self, agreed: StateDigest) {
-        self.agreement.agreed_index = self.agreement.agreed_index.max(agreed.index);
+        self.agreement.agreed_index = self.agreement.agreed_index.max((self.hard_state.term, agreed.index));
         let own = self.agreement.digest_of(agreed.index);
         if own == Some(agreed.digest) {
             self.agreement.confirmed = self.agreement.confirmed.max(agreed.index);

@@ -32,10 +32,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftkv_base::guard::{Guard, mutant};
-use raftkv_base::{EntryId, InstanceId, LogIndex, Members, Moment, NodeId, PersistSeq, Term};
+use raftkv_base::{EntryId, InstanceId, LogIndex, Member, Members, Moment, NodeId, PersistSeq, Term};
 
-use super::progress::Progress;
-use super::{Body, COUNTER_MAX, Install, Outputs, Raft, RoleState, SnapshotPart, SnapshotRead};
+use super::progress::{Mode, Progress};
+use super::{Body, COUNTER_MAX, Install, Outputs, Raft, RoleState, SnapshotPart, SnapshotRead, quorum};
 
 /// How long this node waits for a part of a snapshot before it asks again, unless a large message is arriving.
 const PART_TIMEOUT: Duration = Duration::from_secs(2);
@@ -49,6 +49,8 @@ const UNANSWERED_BEFORE_PAUSE: u32 = 2;
 /// Most requests in a row that get no answer because no majority has confirmed the state of the snapshot. A wrong state
 /// would otherwise spread, and could become the majority's. If too few nodes have a state, nothing can be confirmed.
 const HELD_BACK_MAX: u32 = 3;
+/// The same, while a leader hears no majority that could confirm it. Writes wait meanwhile, and only a returning node can help.
+const HELD_BACK_WITHOUT_QUORUM: u32 = 1;
 
 /// A node without an intact state leads no longer than this.
 const LEAD_WITHOUT_STATE_MAX: Duration = Duration::from_secs(10);
@@ -92,8 +94,8 @@ struct Needed {
 struct Demand {
     /// This node lacks the state or the log up to here, whichever node leads.
     own: LogIndex,
-    /// The log of the leader of `term` begins after this entry. This demand ends with that leader: the next one may have only older
-    /// snapshots, and can't take a newer one while its majority needs this node.
+    /// The leader of `term` has dropped its log up to here, or has a state of this entry that would free this node's disk. This demand
+    /// ends with that leader: the next one may have only older snapshots, and can't take a newer one while its majority needs this node.
     leader: LogIndex,
     term: Term,
 }
@@ -125,6 +127,13 @@ impl StateNeed {
 
     fn need(&mut self, at_least: LogIndex) {
         self.change_demand(|demand| demand.own = demand.own.max(at_least));
+    }
+
+    fn need_for_leader(&mut self, term: Term, at_least: LogIndex) {
+        self.change_demand(|demand| {
+            let earlier = if demand.term == term { demand.leader } else { LogIndex::ZERO };
+            *demand = Demand { leader: earlier.max(at_least), term, ..*demand };
+        });
     }
 
     /// A transfer goes on if its snapshot is new enough.
@@ -227,7 +236,7 @@ impl Raft {
         }
         if start > self.commit {
             let term = self.hard_state.term;
-            return self.install.change_demand(|demand| *demand = Demand { leader: start, term, ..*demand });
+            return self.install.need_for_leader(term, start);
         }
         let matched = self.commit.min(self.held_index());
         let accepted = self.header().message(from, Body::AppendAccepted { matched, round: 0 });
@@ -241,9 +250,9 @@ impl Raft {
         self.install.needed.as_ref().is_some_and(is_coming) && self.agreement.diverged().is_some()
     }
 
-    /// Asks for a snapshot that includes the committed entry at `at_least`, in place of the log up to there.
+    /// Asks the present leader for a snapshot that includes the committed entry at `at_least`, in place of the log up to there.
     pub fn request_transfer(&mut self, at_least: LogIndex) {
-        self.install.need(at_least.min(LogIndex(COUNTER_MAX)));
+        self.install.need_for_leader(self.hard_state.term, at_least.min(LogIndex(COUNTER_MAX)));
     }
 
     /// Takes back [`Raft::request_transfer`]. A leader that has dropped its log, and a lost entry, each ask again by themselves.
@@ -302,19 +311,40 @@ impl Raft {
     }
 
     /// Sends a part of this node's snapshot. A leader keeps the log after it for the peer.
-    pub(super) fn send_snapshot_part(&mut self, to: NodeId, part: SnapshotPart, out: &mut Outputs) {
-        let is_confirmed = self.is_confirmed(part.last.index);
-        if part.offset == 0 && !is_confirmed && self.install.held_back < HELD_BACK_MAX {
-            self.install.held_back += 1;
-            return;
+    pub(super) fn send_snapshot_part(&mut self, now: Moment, to: NodeId, part: SnapshotPart, out: &mut Outputs) {
+        if part.offset == 0 {
+            let awaits_quorum = self.lacks_quorum_without(now, |peer, _| peer == to);
+            let held_back_max = if awaits_quorum { HELD_BACK_WITHOUT_QUORUM } else { HELD_BACK_MAX };
+            if !self.is_confirmed(part.last.index) && self.install.held_back < held_back_max {
+                self.install.held_back += 1;
+                return;
+            }
+            self.install.held_back = 0;
         }
-        self.install.held_back = 0;
         if let RoleState::Leader(leading) = &mut self.state
             && let Some(progress) = leading.peers.get_mut(&to)
         {
             progress.snapshot = Some(part.last.index);
         }
         out.send.push(self.header().message(to, Body::SnapshotPart(part)));
+    }
+
+    /// Whether this node leads, and can commit nothing until a follower has got a snapshot.
+    pub fn awaits_snapshot_of_follower(&self, now: Moment) -> bool {
+        self.lacks_quorum_without(now, |_, progress| progress.mode == Mode::Snapshot)
+            && !self.lacks_quorum_without(now, |_, _| false)
+    }
+
+    /// Whether this node leads, and the other followers that it hears are too few for a quorum.
+    fn lacks_quorum_without(&self, now: Moment, is_excluded: impl Fn(NodeId, &Progress) -> bool) -> bool {
+        let RoleState::Leader(leading) = &self.state else { return false };
+        let helps = |member: &Member| {
+            let is_heard = |progress: &Progress| {
+                progress.counts(member) && self.hears(now, progress) && !is_excluded(member.id, progress)
+            };
+            (member.id == self.config.id || leading.peers.get(&member.id).is_some_and(is_heard)).then_some(())
+        };
+        quorum::reached(self.membership.current(), helps).is_none()
     }
 
     /// Asks for the next part of a snapshot.

@@ -162,7 +162,7 @@ impl Raft {
             DiskEvent::SnapshotTaken { last, before } => self.on_snapshot_taken(now, last, before),
             DiskEvent::SnapshotDamaged { newest } => self.compaction.on_damaged(newest),
             DiskEvent::StateDamaged { index } => self.on_state_damaged(now, index, out),
-            DiskEvent::SnapshotRead { to, part } => self.send_snapshot_part(to, part, out),
+            DiskEvent::SnapshotRead { to, part } => self.send_snapshot_part(now, to, part, out),
             DiskEvent::PartStored { transfer, stored, is_complete } => {
                 self.on_part_stored(now, transfer, (stored, is_complete), out)
             }

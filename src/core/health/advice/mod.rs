@@ -143,6 +143,7 @@ fn effects_of(kind: ProblemKind) -> &'static [ProblemKind] {
         TwoHistories | WrongCluster => &[NoLeader, MemberSilent, MemberDown, Uncounted],
         NoLeader => &[Unlisted, Joining],
         DiskStalled => &[MemberStalled, LogStalled],
+        AwaitsData => &[LogStalled],
         DiskFull => &[DiskNearlyFull, NoSpace, TermAwaitsSpace, SnapshotFailed, HistoryUnsaved, MemberStalled],
         DiskNearlyFull => &[NoSpace, HistoryUnsaved],
         MemoryNearlyFull | DataNearLimit => &[NoSpace],

@@ -98,7 +98,7 @@ fn pending_commit(turn: &TurnContext) -> Option<LogIndex> {
         return None;
     }
     let expects_commit = match view.role {
-        Role::Leader => raft.usable_space(turn.now) < Space::Exhausted,
+        Role::Leader => raft.usable_space(turn.now) < Space::Exhausted && !raft.awaits_snapshot_of_follower(turn.now),
         // A follower learns of the other members' full disks only through the leader's alarm.
         Role::Follower => {
             has_disk_space(&turn.cluster) && !turn.state.shared().status.conditions.has(NodeCondition::Full)

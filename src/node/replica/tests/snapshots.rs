@@ -34,21 +34,34 @@ fn log_after(start: EntryId, last: u64) -> LogTail {
     }
 }
 
+/// The disk has read a part for node 3.
+fn sends_part(rig: &mut Rig, offset: u64) -> bool {
+    let part = SnapshotPart { last: id(4, 2), bytes_total: 8192, offset, data: Bytes::from(vec![7; 4096]) };
+    let is_part =
+        |event: &ToNet| matches!(event, ToNet::Send { message } if matches!(message.body, Body::SnapshotPart(_)));
+    rig.on_disk(DiskEvent::SnapshotRead { to: node(3), part }).net.iter().any(is_part)
+}
+
 /// A wrong state must not spread. But if too few nodes have a state, nobody can confirm it.
 #[test]
 fn a_snapshot_without_confirmation_is_sent_only_after_several_requests() {
-    let sent = |rig: &mut Rig| {
-        let part = SnapshotPart { last: id(4, 2), bytes_total: 8192, offset: 0, data: Bytes::from(vec![7; 4096]) };
-        let reply = rig.on_disk(DiskEvent::SnapshotRead { to: node(3), part });
-        reply
-            .net
-            .iter()
-            .any(|event| matches!(event, ToNet::Send { message } if matches!(message.body, Body::SnapshotPart(_))))
-    };
     let mut rig = Rig::following_to_entry_4();
-    assert_eq!([(); 4].map(|()| sent(&mut rig)), [false, false, false, true]);
+    for is_sent in [false, false, false, true] {
+        assert_eq!(sends_part(&mut rig, 0), is_sent);
+        assert!(sends_part(&mut rig, 4096), "a begun transfer goes on, and does not prolong the wait");
+    }
     rig.confirm_entry_4();
-    assert!(sent(&mut rig));
+    assert!(sends_part(&mut rig, 0));
+}
+
+#[test]
+fn a_leader_holds_a_snapshot_back_only_once_if_its_quorum_needs_the_receiver() {
+    for (heard, expected) in [(2, [false, true]), (4, [false, false])] {
+        let mut rig = Rig::start(0);
+        rig.lead();
+        rig.receive(heard, 2, Body::AppendAccepted { matched: LogIndex(2), round: 0 });
+        assert_eq!([(); 2].map(|()| sends_part(&mut rig, 0)), expected, "{heard:?}");
+    }
 }
 
 #[test]

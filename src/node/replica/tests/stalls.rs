@@ -131,6 +131,19 @@ fn a_follower_that_lacks_committed_entries_is_stalled_unless_it_awaits_a_snapsho
 }
 
 #[test]
+fn a_leader_whose_quorum_awaits_a_snapshot_is_not_stalled() {
+    let mut rig = Rig::start(0);
+    rig.win([(2, false), (3, false)]);
+    rig.receive(2, 2, Body::AppendAccepted { matched: LogIndex(2), round: 0 });
+    for peer in 3..=5 {
+        let (prev_index, hint_index, hint_term) = (LogIndex(1), LogIndex::ZERO, Term(1));
+        rig.receive(peer, 2, Body::AppendRejected { prev_index, hint_index, hint_term, round: 0, suspect: false });
+    }
+    assert_eq!(pass(&mut rig, 20), []);
+    assert!(rig.replica.view().commit < rig.replica.view().last);
+}
+
+#[test]
 fn a_node_whose_disk_returns_no_committed_entry_is_stalled() {
     let log = LogTail { term_runs: vec![(LogIndex(1), Term(1))], last_index: LogIndex(4), ..LogTail::default() };
     let hard_state = HardState { term: Term(1), vote: None };

@@ -20,7 +20,7 @@
 //! | awaiting the majority | the node has dropped the older files, or leaves that to the fallback | idle |
 //! | awaiting an entry | the node has applied an entry after its newest snapshot | awaiting the snapshot |
 //! | awaiting the drop | Raft has dropped the log before the first of the two snapshots | idle |
-//! | fetching | the node has adopted the snapshot | idle |
+//! | fetching | the node has adopted the snapshot, or the demand has ended with its leader | idle |
 //! | any | a failure, or the deadline | idle |
 //!
 //! | file | content |
@@ -152,7 +152,11 @@ impl SpaceReclaimer {
                 }
             }
             Phase::Fetching { attempt, .. } if !turn.cluster.raft().needs_snapshot() => {
-                self.on_replaced(turn.now, attempt, effects)
+                if turn.cluster.raft().log_start().index >= attempt.index {
+                    self.on_replaced(turn.now, attempt, effects);
+                } else {
+                    self.phase = Phase::Idle { until: turn.now + STEP_PAUSE };
+                }
             }
             Phase::Fetching { deadline, .. } if turn.now >= deadline => {
                 turn.cluster.raft_mut().cancel_transfer(&mut effects.raft);

@@ -238,6 +238,24 @@ fn a_follower_that_takes_no_entries_fetches_the_leaders_data_once_they_have_shru
     assert!(!follower.rig.replica.awaits_data());
 }
 
+/// The new leader may have restarted. It can't apply entry 9 again while its majority needs this node.
+#[test]
+fn a_fetch_demands_nothing_of_the_next_leader() {
+    let mut follower = Follower::short(Space::Exhausted);
+    follower.agree(9);
+    follower.hear_of_leader(GARBAGE, MIB);
+    assert!(follower.rig.replica.awaits_data());
+    let rig = &mut follower.rig;
+    for _ in 0..3 {
+        rig.now = rig.now + Duration::from_secs(1);
+        rig.receive(3, 3, Body::Heartbeat { commit: LogIndex(4), round: 1, check: Check::default(), promise_ms: 0 });
+        rig.tick();
+    }
+    assert!(!rig.replica.awaits_data());
+    let asks_leader = |event: &ToNet| matches!(event, ToNet::Forward { request: Request::Storage, .. });
+    assert!(!follower.report(ReclaimEvent::Measured(Ok(Box::new(GARBAGE)))).net.iter().any(asks_leader));
+}
+
 #[test]
 fn a_follower_that_lags_keeps_the_files_before_an_unconfirmed_snapshot() {
     let mut follower = Follower::short(Space::Exhausted);
