@@ -304,7 +304,11 @@ fn directories_of_format_8_open_with_their_compaction_their_addresses_and_the_le
         });
         answer
     };
-    let with_http = |cluster: &mut Processes| cluster.add_options(1, &["--http", &http]);
+    let with_http = |cluster: &mut Processes| {
+        cluster.add_options(1, &["--http", &http]);
+        // With new peers, the node would take its directory for a copy, and hide the stored URLs.
+        cluster.without_peers = Some(1);
+    };
     open_prepared(nodes, [15, 23], with_http, |cluster| {
         assert_eq!(cluster.client().get("large").unwrap().unwrap().value.len(), 1_400_000);
         cluster.await_log(1, "the page is at", 1);

@@ -13,11 +13,12 @@ const COPY: &str = "copy.test";
 fn prepare(suffix: &str) -> Site {
     let mut site = Site::prepare(3);
     (1..=3).for_each(|node| site.cluster.set_host(node, &format!("kv-{node}.{suffix}")));
+    (1..=3).for_each(|node| site.cluster.add_options(node, &["--log-level", "debug"]));
     site
 }
 
 fn confine(site: &mut Site, suffix: &str) {
-    (1..=3).for_each(|node| site.cluster.add_options(node, &["--peer-suffix", suffix, "--log-level", "debug"]));
+    (1..=3).for_each(|node| site.cluster.add_options(node, &["--peer-suffix", suffix]));
 }
 
 /// Runs `test` with the original, whose node 3 is down as in a drain, and with the copy, which does not run yet.
@@ -55,9 +56,19 @@ fn told_by_node_3(site: &Site) -> String {
 #[test]
 fn a_copy_neither_dials_nor_names_the_original() {
     require!("curl");
-    with_copy(&[COPY], |original, copy| {
+    check_copy_stays_apart(&[]);
+}
+
+#[test]
+fn a_copy_with_a_suffix_neither_dials_nor_names_the_original() {
+    require!("curl");
+    check_copy_stays_apart(&[COPY]);
+}
+
+fn check_copy_stays_apart(suffixes: &[&str]) {
+    with_copy(suffixes, |original, copy| {
         copy.cluster.spawn(3);
-        // Without the suffix, the second attempt would reach the original.
+        // The second attempt must not go to the address in the log.
         copy.cluster.await_log(3, &format!("no link to node 1 at kv-1.{COPY}"), 3);
         assert!(!copy.cluster.log(3).contains("is up"));
         let told = told_by_node_3(copy);
@@ -69,6 +80,14 @@ fn a_copy_neither_dials_nor_names_the_original() {
         assert!(!told.contains(SHOP), "{told}");
         original.expect("raftkv get price --timeout-ms 60000", 0, "real");
 
+        // The log now lists node 3 at its new address, and node 1 still at that of the original.
+        assert_eq!(copy.cluster.stop(3), Some(0));
+        let attempt = format!("no link to node 1 at kv-1.{COPY}");
+        let attempts = copy.cluster.log(3).matches(&attempt).count();
+        copy.cluster.spawn(3);
+        copy.cluster.await_log(3, &attempt, attempts + 3);
+        assert!(!copy.cluster.log(3).contains(&format!("link to node 1 at kv-1.{SHOP}")));
+
         // The log of the copy gets the new addresses, so that the copy no longer depends on its options.
         copy.cluster.spawn(1);
         let moved = || copy.shell("raftkv member list").1.matches(COPY).count() == 3;
@@ -79,8 +98,12 @@ fn a_copy_neither_dials_nor_names_the_original() {
 }
 
 #[test]
-fn the_original_refuses_a_copy_without_a_suffix() {
+fn the_original_refuses_a_copy_whose_options_still_name_its_members() {
     with_copy(&[SHOP], |original, copy| {
+        for node in [1, 2] {
+            copy.cluster.set_host(node, &format!("kv-{node}.{SHOP}"));
+            copy.cluster.ports[node - 1] = original.cluster.ports[node - 1];
+        }
         copy.cluster.spawn(3);
         for node in [1, 2] {
             original.cluster.await_log(node, &format!("takes only peers whose address ends with {SHOP}"), 1);

@@ -12,7 +12,7 @@
 //! | [`status`], [`users`] | the facts that consensus publishes about the node, and about its knowledge of the users |
 //! | [`quota`], [`call_limits`] | the use of the storage quota; the operator's limits for etcd's clients |
 //! | [`memory_shares`] | what may take the node's memory, and how much |
-//! | [`peer_suffix`] | the DNS suffix that tells this cluster's addresses from those of a copy |
+//! | [`foreign_addresses`], [`peer_suffix`] | the addresses that may lead to a copy of this cluster; the DNS suffix of the others |
 //! | [`defragment_calls`] | the calls of etcd's Defragment that wait for consensus |
 //! | [`fair_queue`] | the order in which the waiting work of clients is served |
 //! | [`client_shares`] | the recent cost of each client, for operators |
@@ -30,6 +30,7 @@ pub mod counters;
 pub mod defragment_calls;
 pub mod events;
 pub mod fair_queue;
+pub mod foreign_addresses;
 pub mod lease_ends;
 pub mod light_writers;
 pub mod load_samples;
@@ -53,8 +54,7 @@ pub struct SharedState {
     pub status: status::NodeStatus,
     pub memory: memory_shares::PublishedMemory,
     pub call_limits: call_limits::CallLimits,
-    /// `None`: a member may have any address.
-    pub peer_suffix: Option<peer_suffix::PeerSuffix>,
+    pub foreign_addresses: foreign_addresses::ForeignAddresses,
     /// The names by which the node's log calls its options.
     pub option_names: raftkv_base::OptionNames,
     pub light_writers: light_writers::LightWriters,

@@ -1,24 +1,13 @@
 //! The DNS suffix that the addresses of this node's cluster have: the option `--peer-suffix`. Pure.
 //!
-//! A copy of a cluster's data directories has the original's cluster id, and its log lists the original's addresses. Only the
-//! options tell the two clusters apart. So a node with a suffix treats each address without it as *foreign*:
-//!
-//! | a foreign address | the node |
-//! |---|---|
-//! | in the log, or from another node | does not dial it |
-//! | in a handshake, as the sender's own | refuses the link |
-//! | in a reply for a client | names [another address](PeerSuffix::address_of) |
-//!
-//! The suffix does not restrict `--http-advertise`.
+//! Each address without the suffix is [foreign](crate::foreign_addresses). The node also refuses the handshake of a peer that names such an
+//! address as its own. The suffix does not restrict `--http-advertise`.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
-
-use raftkv_base::NodeId;
 
 const NAME_BYTES_MAX: usize = 253;
 const LABEL_BYTES_MAX: usize = 63;
@@ -27,17 +16,9 @@ const LABEL_BYTES_MAX: usize = 63;
 pub struct PeerSuffix {
     /// Without a dot at either end.
     suffix: Arc<str>,
-    /// The members in this node's options, with the node itself.
-    given: Arc<BTreeMap<NodeId, Arc<str>>>,
 }
 
 impl PeerSuffix {
-    /// Adds the members in the options. Their addresses stand in for foreign ones.
-    pub fn with_members(self, members: impl IntoIterator<Item = (NodeId, Arc<str>)>) -> PeerSuffix {
-        let given = members.into_iter().filter(|(_, address)| self.covers(address)).collect();
-        PeerSuffix { given: Arc::new(given), ..self }
-    }
-
     /// Whether the host in `HOST:PORT` ends with all labels of the suffix.
     pub fn covers(&self, address: &str) -> bool {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
@@ -49,21 +30,6 @@ impl PeerSuffix {
     /// Like [`PeerSuffix::covers`], for `SCHEME://HOST:PORT`.
     pub fn covers_url(&self, url: &str) -> bool {
         url.split_once("://").is_some_and(|(_, address)| self.covers(address))
-    }
-
-    /// The member's address in this node's options.
-    pub fn given(&self, member: NodeId) -> Option<&Arc<str>> {
-        self.given.get(&member)
-    }
-
-    /// The address that clients get for a member which the log lists at `listed`. Each protocol needs some address for a member.
-    /// So if the options lack the member, the result is a placeholder, which leads to no other cluster.
-    pub fn address_of(&self, member: NodeId, listed: &Arc<str>) -> Arc<str> {
-        if self.covers(listed) {
-            return Arc::clone(listed);
-        }
-        let port = listed.rsplit_once(':').map_or("", |(_, port)| port);
-        self.given(member).cloned().unwrap_or_else(|| format!("unknown-{member}.{}:{port}", self.suffix).into())
     }
 }
 
@@ -80,7 +46,7 @@ impl FromStr for PeerSuffix {
         if suffix.len() > NAME_BYTES_MAX || is_numeric || !suffix.split('.').all(is_label) {
             return Err("use the end of a DNS name, without a port, such as kv.example.com".to_string());
         }
-        Ok(PeerSuffix { suffix: suffix.into(), given: Arc::default() })
+        Ok(PeerSuffix { suffix: suffix.into() })
     }
 }
 
@@ -114,14 +80,5 @@ mod tests {
         for wrong in ["", ".", "a..b", "shop.svc:5001", "*.shop.svc", "0.0.1", "peers.$(NAMESPACE).svc"] {
             assert!(wrong.parse::<PeerSuffix>().is_err(), "{wrong}");
         }
-    }
-
-    #[test]
-    fn clients_get_no_foreign_address() {
-        let [one, two] = [1, 2].map(|id| NodeId::new(id).unwrap());
-        let suffix = "copy".parse::<PeerSuffix>().unwrap().with_members([(one, "a.copy:1".into())]);
-        assert_eq!(&*suffix.address_of(one, &"moved.copy:1".into()), "moved.copy:1");
-        assert_eq!(&*suffix.address_of(one, &"a.shop:1".into()), "a.copy:1");
-        assert_eq!(&*suffix.address_of(two, &"b.shop:2".into()), "unknown-2.copy:2");
     }
 }

@@ -18,6 +18,7 @@ use raftkv_http2::StreamId;
 use raftkv_interthread::call_limits::CallLimits;
 use raftkv_interthread::counters::WatchCounters;
 use raftkv_interthread::defragment_calls::DefragmentCalls;
+use raftkv_interthread::foreign_addresses::ForeignAddresses;
 use raftkv_interthread::open_lists::OpenLists;
 use raftkv_interthread::quota::SharedQuota;
 use raftkv_interthread::status::NodeCondition;
@@ -128,8 +129,8 @@ impl CallHost for EtcdNode<'_, '_> {
         self.site.roster.get().http_urls.get(&member).cloned()
     }
 
-    fn peer_suffix(&self) -> Option<&raftkv_interthread::peer_suffix::PeerSuffix> {
-        self.site.shared.peer_suffix.as_ref()
+    fn foreign_addresses(&self) -> ForeignAddresses {
+        self.site.shared.foreign_addresses.clone()
     }
 
     fn leaderless_since(&self) -> Option<Moment> {

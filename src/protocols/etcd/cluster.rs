@@ -40,7 +40,7 @@ fn describe_member(
     is_learner: bool,
     cx: &Context<'_>,
 ) -> Member {
-    let address = cx.node.peer_suffix().map_or_else(|| Arc::clone(address), |suffix| suffix.address_of(id, address));
+    let address = cx.node.foreign_addresses().address_of(id, address);
     let client_urls = match profile {
         Some(profile) if profile.lists_client_urls() => url_texts(&profile.client_urls),
         _ => Vec::from_iter(http_url(id, cx)),
@@ -63,7 +63,11 @@ fn http_url(id: NodeId, cx: &Context<'_>) -> Option<String> {
             .ok()??
     };
     // A copy of another cluster's store has the URLs of that cluster.
-    let is_own = |url: &String| cx.node.peer_suffix().is_none_or(|suffix| suffix.covers_url(url));
+    let foreign = cx.node.foreign_addresses();
+    let is_own = |url: &String| match foreign.suffix() {
+        Some(suffix) => suffix.covers_url(url),
+        None => cx.node.members().get(id).is_none_or(|member| !foreign.contains(id, &member.address)),
+    };
     cx.node.url_of(id).or_else(|| stored_url().filter(is_own)).filter(|url| !url.is_empty())
 }
 

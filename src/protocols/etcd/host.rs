@@ -14,6 +14,7 @@ use raftkv_base::{Members, Moment, NodeId, Revision};
 use raftkv_interthread::call_limits::CallLimits;
 use raftkv_interthread::counters::WatchCounters;
 use raftkv_interthread::defragment_calls::DefragmentCalls;
+use raftkv_interthread::foreign_addresses::ForeignAddresses;
 use raftkv_interthread::open_lists::OpenLists;
 use raftkv_interthread::quota::SharedQuota;
 use raftkv_interthread::watch_index::WatchIndex;
@@ -107,9 +108,9 @@ pub trait CallHost {
     /// The URL of a member's HTTP port, from the last handshake with that member. It is empty if the member has no such
     /// port, and `None` if there has been no handshake.
     fn url_of(&self, member: NodeId) -> Option<String>;
-    /// The DNS suffix of all addresses that clients may get for members.
-    fn peer_suffix(&self) -> Option<&raftkv_interthread::peer_suffix::PeerSuffix> {
-        None
+    /// The addresses of members that clients must not get.
+    fn foreign_addresses(&self) -> ForeignAddresses {
+        ForeignAddresses::default()
     }
     /// The time since which the node has had no leader, or `None` while it knows a leader.
     fn leaderless_since(&self) -> Option<Moment>;

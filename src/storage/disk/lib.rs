@@ -45,6 +45,7 @@ mod mutants;
 mod snapshot;
 mod wal;
 
+pub use directory::address_file::AddressRecord;
 pub use directory::conflict_file::has_conflict_file;
 pub use directory::data_dir::{DataDir, Wanted, random_u128};
 pub use directory::etcd_directory::{

@@ -14,7 +14,7 @@
 //! | two processes run as this peer | the address in the options, which is the operator's choice |
 //! | only one of them has the member's data directory, and this node reaches the other | the address of the former |
 //!
-//! A node with a [`PeerSuffix`] skips each address without that suffix.
+//! The node skips all [`ForeignAddresses`].
 //!
 //! SAFETY: a second process may run on an old copy of the peer's data directory, and announce its address too. The
 //! votes of that process could make the cluster lose acknowledged writes. So this node uses an announced or passed-on
@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{NodeId, is_dialable, is_same_address};
-use raftkv_interthread::peer_suffix::PeerSuffix;
+use raftkv_interthread::foreign_addresses::ForeignAddresses;
 
 /// A valid `HOST:PORT` is never longer than this.
 const ADDRESS_BYTES_MAX: usize = 300;
@@ -47,7 +47,8 @@ pub struct PeerAddresses {
     relayed: Option<Arc<str>>,
     /// Attempts that have failed since the first address was tried.
     failures: usize,
-    suffix: Option<PeerSuffix>,
+    /// The peer, and the addresses to skip. `None` before the first attempt.
+    foreign: Option<(NodeId, ForeignAddresses)>,
 }
 
 impl PeerAddresses {
@@ -60,16 +61,16 @@ impl PeerAddresses {
             announced: None,
             relayed: None,
             failures: 0,
-            suffix: None,
+            foreign: None,
         }
     }
 
-    /// Skips the addresses without `suffix` from now on. If the listed address lacks it, the options' address for `peer` counts.
-    pub fn confine(&mut self, peer: NodeId, suffix: &PeerSuffix) {
-        if self.given.is_none() && !suffix.covers(&self.listed) {
-            self.given = suffix.given(peer).cloned();
+    /// Skips the `foreign` addresses from now on. If the listed address is one, the options' address for `peer` counts.
+    pub fn confine(&mut self, peer: NodeId, foreign: &ForeignAddresses) {
+        if self.given.is_none() && foreign.contains(peer, &self.listed) {
+            self.given = foreign.given(peer).cloned();
         }
-        self.suffix = Some(suffix.clone());
+        self.foreign = Some((peer, foreign.clone()));
     }
 
     pub fn listed(&self) -> &Arc<str> {
@@ -90,17 +91,17 @@ impl PeerAddresses {
         PeerAddresses {
             announced,
             relayed: self.relayed.clone(),
-            suffix: self.suffix.clone(),
+            foreign: self.foreign.clone(),
             ..PeerAddresses::new(listed)
         }
     }
 
-    /// The address for the next attempt. If no address has the suffix, this is the listed one, which the caller must not dial.
+    /// The address for the next attempt. If all addresses are foreign, this is the listed one, which the caller must not dial.
     pub fn next(&self) -> &Arc<str> {
         let mut different: Vec<&Arc<str>> = Vec::new();
         let configured = self.preferred.iter().chain(&self.given).chain([&self.listed]).chain(&self.further);
         for address in configured.chain(&self.announced).chain(&self.relayed) {
-            let is_own = self.suffix.as_ref().is_none_or(|suffix| suffix.covers(address));
+            let is_own = self.foreign.as_ref().is_none_or(|(peer, foreign)| !foreign.contains(*peer, address));
             if is_own && !different.iter().any(|known| is_same_address(known, address)) {
                 different.push(address);
             }
@@ -183,10 +184,10 @@ mod tests {
     #[test]
     fn with_a_suffix_no_source_leads_to_a_foreign_address() {
         let peer = NodeId::new(2).unwrap();
-        let suffix = "copy".parse::<PeerSuffix>().unwrap().with_members([(peer, "b.copy:1".into())]);
+        let foreign = ForeignAddresses::new("copy".parse().ok(), [(peer, "b.copy:1".into())]);
         let mut addresses = PeerAddresses::new("b.shop:1".into()).relisted("c.shop:1".into(), &"b.shop:1".into());
         addresses.set_relayed("d.shop:1".into());
-        addresses.confine(peer, &suffix);
+        addresses.confine(peer, &foreign);
         for _ in 0..4 {
             assert_eq!(&**addresses.next(), "b.copy:1");
             addresses.on_failure();

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{InstanceId, Member, Members, Moment, NodeId, is_same_address};
-use raftkv_interthread::peer_suffix::PeerSuffix;
+use raftkv_interthread::foreign_addresses::ForeignAddresses;
 
 /// Why a peer is missing although this node's link to it is up.
 const ONE_WAY: &str = "this node reaches it, but it has no connection to this node; its log says why";
@@ -106,24 +106,24 @@ pub struct Peers {
     members: BTreeMap<NodeId, PeerLink>,
     /// The links to nodes that this node's log does not name. Mostly, they know later members than this node.
     unlisted: BTreeMap<NodeId, PeerLink>,
-    suffix: Option<PeerSuffix>,
+    foreign: ForeignAddresses,
 }
 
 impl Peers {
-    /// From now on, the address of each link has `suffix`. Clients get these addresses.
-    pub fn confine(&mut self, suffix: PeerSuffix) {
+    /// From now on, no link has a `foreign` address. Clients get the addresses of the links.
+    pub fn confine(&mut self, foreign: ForeignAddresses) {
         for (id, link) in &mut self.members {
-            link.address = suffix.address_of(*id, &link.address);
+            link.address = foreign.address_of(*id, &link.address);
         }
-        self.suffix = Some(suffix);
+        self.foreign = foreign;
     }
 
-    /// The member's address in the log, unless that lacks the node's suffix.
+    /// The member's address in the log, unless that is foreign.
     pub fn address_for_clients(&self, member: &Member) -> Arc<str> {
-        let Some(suffix) = self.suffix.as_ref().filter(|suffix| !suffix.covers(&member.address)) else {
+        if !self.foreign.contains(member.id, &member.address) {
             return Arc::clone(&member.address);
-        };
-        suffix.address_of(member.id, self.members.get(&member.id).map_or(&member.address, PeerLink::address))
+        }
+        self.foreign.address_of(member.id, self.members.get(&member.id).map_or(&member.address, PeerLink::address))
     }
 
     pub fn get(&self, peer: &NodeId) -> Option<&PeerLink> {
@@ -216,10 +216,7 @@ impl Peers {
             let link = known.remove(&member.id).or_else(|| self.unlisted.remove(&member.id));
             let link = link.unwrap_or_else(|| PeerLink::new(member));
             let address = if link.listed == member.address { link.address } else { member.address.clone() };
-            let address = match &self.suffix {
-                Some(suffix) => suffix.address_of(member.id, &address),
-                None => address,
-            };
+            let address = self.foreign.address_of(member.id, &address);
             self.members.insert(member.id, PeerLink { address, listed: member.address.clone(), ..link });
         }
     }

@@ -178,9 +178,7 @@ impl Replica {
         let directory = OwnDirectory::new(config.raft.instance, config.cluster.is_some());
         let mut cluster =
             ClusterState::new(config.raft, recovered, directory, config.level, config.shared.option_names, now);
-        if let Some(suffix) = &config.shared.peer_suffix {
-            cluster.peers_mut().confine(suffix.clone());
-        }
+        cluster.peers_mut().confine(config.shared.foreign_addresses.clone());
         config.shared.served.write().me = Some(cluster.me());
         config.shared.status.publish_election_timeout(cluster.raft().election_timeout_min());
         let state = StateMachine::new(config.shared, StartupReplay::new(&cluster, last_at_start));

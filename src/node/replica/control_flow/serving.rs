@@ -113,7 +113,7 @@ impl Replica {
     /// the new node can still announce one with the suffix.
     fn why_foreign(&self, change: &MemberChange) -> Option<String> {
         let MemberChange::Join { address, .. } = change else { return None };
-        let suffix = self.turn.state.shared().peer_suffix.as_ref().filter(|suffix| !suffix.covers(address))?;
+        let suffix = self.turn.state.shared().foreign_addresses.missing_suffix(address)?;
         Some(format!("this cluster takes only nodes whose address ends with {suffix} (--peer-suffix); check --join"))
     }
 

@@ -14,6 +14,7 @@ use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
 use raftkv_disk::{DataDir, OpenError, OpenedLog, Pace, ReadSoFar, RecoveryReport, WalSettings};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{KnownMembers, Outbox, PeerCredit};
+use raftkv_interthread::foreign_addresses::ForeignAddresses;
 use raftkv_metrics::Stages;
 use raftkv_redis::SharedRedis;
 use raftkv_replica::limits::REJOIN_SILENCE_MIN;
@@ -46,6 +47,7 @@ pub struct CoreParts {
     pub data_dir: DataDir,
     /// See [`raftkv_raft::Config::bootstrap`].
     pub bootstrap: Members,
+    pub foreign_addresses: ForeignAddresses,
     /// Must differ between the starts of a node: see [`raftkv_replica::ReplicaConfig::raft`].
     pub seed: u64,
     /// The data is lost when the node ends. The core then has no wal thread, which triples the rate of writes compared
@@ -130,8 +132,8 @@ impl OpenedCore {
         let log = data_dir.open_log(WalSettings { load_budget, ..tuning.wal_settings() }, progress)?;
         let (inbox, receiver) = inbox(wakes.spin());
         let MoreSettings { call_limits, option_names, .. } = parts.more;
-        let peer_suffix = parts.more.peer_suffix.clone();
-        let shared = Arc::new(SharedState { call_limits, option_names, peer_suffix, ..SharedState::default() });
+        let foreign_addresses = parts.foreign_addresses.clone();
+        let shared = Arc::new(SharedState { call_limits, option_names, foreign_addresses, ..SharedState::default() });
         Ok(OpenedCore { parts, log, wakes, inbox, receiver, shared, redis: Arc::default(), stages })
     }
 

@@ -9,6 +9,7 @@
 //!   snapshot/     snapshots of the state (see `snapshot`)
 //!   backup        the last backup of the data (see `last_backup`)
 //!   suspect       exists while the node can't vouch for its whole log (see `suspect_file`)
+//!   addresses     the peers in the options of the last start (see `address_file`)
 //!   commit        how far the log is known to be committed (see `commit_file`)
 //!   conflict      exists if the cluster has another history than this log (see `conflict_file`)
 //!   before-recovery-ID/   the files of an earlier cluster (see `replaced_directory`)

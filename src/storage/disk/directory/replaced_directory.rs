@@ -20,6 +20,7 @@ use std::sync::Arc;
 use raftkv_base::ClusterId;
 
 use super::new_directory::remove;
+use crate::directory::address_file::ADDRESS_FILE;
 use crate::directory::commit_file::COMMIT_FILE;
 use crate::directory::conflict_file::CONFLICT_FILE;
 use crate::directory::data_dir::{RECOVERED, UNFINISHED_RECOVERY, create_directory, is_half_recovered};
@@ -39,8 +40,17 @@ use crate::wal::slots::TERM_FILE;
 use crate::wal::suspect_file::SUSPECT_FILE;
 
 /// The parts of a data directory, in the order in which they are moved.
-pub(super) const PARTS: [&str; 8] =
-    [BACKUP_FILE, COMMIT_FILE, CONFLICT_FILE, SUSPECT_FILE, SNAPSHOT_DIR, WAL_DIR, TERM_FILE, IDENTITY_FILE];
+pub(super) const PARTS: [&str; 9] = [
+    ADDRESS_FILE,
+    BACKUP_FILE,
+    COMMIT_FILE,
+    CONFLICT_FILE,
+    SUSPECT_FILE,
+    SNAPSHOT_DIR,
+    WAL_DIR,
+    TERM_FILE,
+    IDENTITY_FILE,
+];
 /// An id follows: see [`ReplacedDirectory::old_files`].
 pub(super) const OLD_FILES: &str = "before-recovery-";
 
@@ -263,7 +273,7 @@ mod tests {
         make(&path.join(UNFINISHED_RECOVERY), 2);
         let old_files = format!("{OLD_FILES}{}", ClusterId(1));
         fs::create_dir(path.join(&old_files)).unwrap();
-        let old = PARTS.iter().filter(|part| ![COMMIT_FILE, CONFLICT_FILE, SUSPECT_FILE].contains(part));
+        let old = PARTS.iter().filter(|part| ![ADDRESS_FILE, COMMIT_FILE, CONFLICT_FILE, SUSPECT_FILE].contains(part));
         let old = old.map(|part| (part.to_string(), format!("{old_files}/{part}")));
         let new = [SNAPSHOT_DIR, WAL_DIR, TERM_FILE, IDENTITY_FILE]
             .map(|part| (format!("{RECOVERED}/{part}"), part.to_string()));

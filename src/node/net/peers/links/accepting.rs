@@ -4,6 +4,7 @@
 //! link*, and replaces its older one.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use bytes::BytesMut;
 use raftkv_api::CloseReason;
@@ -42,7 +43,7 @@ impl Links {
     pub fn on_hello(&mut self, io: &mut impl LinkIo, source: HelloSource, hello: &Hello) {
         let HelloSource { connection: id, remote, is_credible, too_early } = source;
         // This check comes before all that use the hello. The other copy of this cluster must not be told that it was removed.
-        if let Some(suffix) = self.shared.peer_suffix.as_ref().filter(|suffix| !suffix.covers(&hello.from.address)) {
+        if let Some(suffix) = self.shared.foreign_addresses.missing_suffix(&hello.from.address) {
             let why = format!(
                 "node {} takes only peers whose address ends with {suffix} (--peer-suffix), and node {} has another one; it \
                  may run on a copy of this cluster's data",
@@ -143,6 +144,10 @@ impl Links {
         let now = io.now();
         self.duplicates.retain(|_, detector| !detector.is_outdated(now));
         if let Some(link) = self.links.get_mut(&from.id) {
+            if self.shared.foreign_addresses.on_announced(from.id, &from.address) {
+                // Consensus has known the peer by a stand-in.
+                link.reported = Arc::default();
+            }
             let known = self.me.known_directory(from);
             if self.duplicates.get(&from.id).is_none_or(|detector| may_dial(detector, from.instance, known)) {
                 link.on_announced_address(&from.address);

@@ -9,7 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use bytes::Bytes;
 use raftkv_api::{CloseReason, sentences};
 use raftkv_base::guard::{Guard, mutant};
-use raftkv_base::{LogIndex, Member, NodeId, is_dialable, is_same_address};
+use raftkv_base::{LogIndex, Member, NodeId, NodeOption, is_dialable, is_same_address};
 use raftkv_interthread::events::FromNet;
 use raftkv_wire::{BadFrame, Hello, HelloReply, Identity};
 
@@ -47,9 +47,7 @@ impl Links {
                 link.addresses = new.addresses;
                 return;
             }
-            let listed = link.addresses.listed();
-            let old =
-                self.shared.peer_suffix.as_ref().map_or_else(|| listed.clone(), |own| own.address_of(peer, listed));
+            let old = self.shared.foreign_addresses.address_of(peer, link.addresses.listed());
             let why = format!("its address has changed; until now it was {old}");
             self.lose_link(io, peer, CloseReason::NotAPeer, &why);
         }
@@ -129,15 +127,21 @@ impl Links {
 
     fn dial(&mut self, io: &mut impl LinkIo, peer: NodeId) {
         let Some(link) = self.links.get_mut(&peer) else { return };
-        if let Some(suffix) = &self.shared.peer_suffix {
-            link.addresses.confine(peer, suffix);
-            if !suffix.covers(link.addresses.next()) {
-                let why = format!(
+        let foreign = &self.shared.foreign_addresses;
+        link.addresses.confine(peer, foreign);
+        if foreign.contains(peer, link.addresses.next()) {
+            let why = match foreign.missing_suffix(link.addresses.next()) {
+                Some(suffix) => format!(
                     "its address in the log does not end with {suffix} (--peer-suffix); start it at such an address, or name \
                      that address with --peer"
-                );
-                return self.lose_link(io, peer, CloseReason::NotAPeer, &why);
-            }
+                ),
+                None => format!(
+                    "this node may run on a copy of another cluster's data, so it does not dial the address in its log; name the \
+                     member's address with {}",
+                    self.shared.option_names.name(NodeOption::Peer)
+                ),
+            };
+            return self.lose_link(io, peer, CloseReason::NotAPeer, &why);
         }
         link.dial += 1;
         link.state = LinkState::Resolving;
@@ -272,9 +276,8 @@ impl Links {
         // A stale name can lead to the other copy of this cluster. Nothing in its reply counts, above all no removal. The refusal
         // of a certificate has no address, and no facts either.
         let is_anonymous_refusal = reply.refusal.is_some() && reply.from.address.is_empty();
-        if let Some(suffix) = &self.shared.peer_suffix
+        if let Some(suffix) = self.shared.foreign_addresses.missing_suffix(&reply.from.address)
             && !is_anonymous_refusal
-            && !suffix.covers(&reply.from.address)
         {
             let why =
                 format!("the node that answers there has an address that does not end with {suffix} (--peer-suffix)");

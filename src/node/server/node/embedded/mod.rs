@@ -191,6 +191,7 @@ impl EmbeddedCluster {
         let seed = Random::new(self.settings.seed ^ self.starts.rotate_left(32)).next() ^ u64::from(id.get());
         let routes = self.routes.clone();
         let parts = CoreParts {
+            foreign_addresses: Default::default(),
             tuning,
             more: self.more.clone(),
             memory_watch: MemoryWatch::new(self.more.memory_bytes_max),

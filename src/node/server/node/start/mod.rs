@@ -12,6 +12,7 @@
 //! | `certificate_reload` | the thread `certificates`, which follows changes of the files for TLS |
 //! | `peer_check` | the thread `peer check`, which asks the peers in the options of a cluster of one |
 //! | `named_member` | the start of a node that has a name and URLs |
+//! | `inheritance` | keeps a copy of a data directory away from the original's members |
 //! | `announcement` | the first lines of the log, and the progress of a long recovery |
 //! | `warnings` | the warnings about the files, and about options that contradict the log |
 //! | `descriptors` | the limit on open files |
@@ -23,6 +24,7 @@ pub(crate) mod certificate_reload;
 pub mod descriptors;
 #[doc(hidden)]
 pub mod failure;
+mod inheritance;
 pub(crate) mod joining;
 #[doc(hidden)]
 pub mod listen;
@@ -51,6 +53,7 @@ use raftkv_base::options::Advice;
 use raftkv_base::{NodeOption, Worded};
 use raftkv_disk::{Damage, DataDir, OpenError, may_write_again};
 use raftkv_interthread::events::{FromNet, PeerCredit};
+use raftkv_interthread::foreign_addresses::ForeignAddresses;
 use raftkv_metrics::NetCounters;
 use raftkv_net::{LocalAccess, Mailboxes, Me, Net, NetConfig};
 use raftkv_redis::SharedRedis;
@@ -176,12 +179,14 @@ fn run_phases(settings: &Settings, more: &MoreSettings) -> Result<Node, StartFai
 fn recover(resolved: &ResolvedStart, data_dir: DataDir, memory_watch: MemoryWatch) -> Result<OpenedCore, OpenError> {
     let ResolvedStart { settings, more, .. } = resolved;
     let mut progress = RecoveryProgress::new(resolved);
+    let disk = data_dir.disk();
     let parts = CoreParts {
         tuning: settings.tuning.clone(),
         more: more.clone(),
         memory_watch,
         data_dir,
         bootstrap: resolved.bootstrap.clone(),
+        foreign_addresses: ForeignAddresses::new(more.peer_suffix.clone(), inheritance::given(settings, more)),
         seed: resolved.seed,
         is_volatile: false,
         on_role_change: Box::new(|| {}),
@@ -192,6 +197,8 @@ fn recover(resolved: &ResolvedStart, data_dir: DataDir, memory_watch: MemoryWatc
     let opened = OpenedCore::open(parts, &mut |read| progress.on_read(read)).map_err(in_directory)?;
     check_state_source(settings, &opened).map_err(in_directory)?;
     progress.announce();
+    let inherited = inheritance::settle(settings, more, opened.members(), &*disk);
+    opened.shared.foreign_addresses.set_inherited(inherited.map_err(|error| in_directory(error.into()))?);
     if let Some(limit_bytes) = more.memory_bytes_max {
         opened.shared.memory.set_limit(limit_bytes, limit_bytes);
         opened.shared.memory.gauge.get_or_init(|| raftkv_workers::host::memory::resident);

@@ -11,6 +11,10 @@ use super::{ResolvedStart, peers_of};
 use crate::node::core::OpenedCore;
 use crate::node::settings::Settings;
 
+const ABOUT_A_COPY: &str = "this node has started at a new address with other peers, so its directory may be a copy of another cluster's. It \
+                            dials its peers only at the addresses in --peer, and at those that they announce; see raftkv manual \
+                            members#a-copy-of-the-data-directories";
+
 pub(super) fn about_files_in_memory(files: &FilesInMemory) -> String {
     let folders: Vec<String> = files.folders().map(|folder| folder.display().to_string()).collect();
     let share = files.bytes_max().map_or("the size of their file system".to_string(), mebibytes);
@@ -31,10 +35,16 @@ pub(super) fn after_recovery(resolved: &ResolvedStart, opened: &OpenedCore) -> V
         return Vec::new();
     }
     match opened.members() {
+        Some(members) if has_inherited(resolved, members, opened) => about_files.chain([ABOUT_A_COPY.into()]).collect(),
         Some(members) => about_files.chain(about_the_options(resolved, members)).collect(),
         None if resolved.cluster.is_none() => about_files.chain(about_a_new_cluster(&resolved.settings)).collect(),
         None => about_files.collect(),
     }
+}
+
+fn has_inherited(resolved: &ResolvedStart, members: &Members, opened: &OpenedCore) -> bool {
+    let peers = peers_of(&resolved.settings, members);
+    peers.iter().any(|(id, address)| opened.shared.foreign_addresses.is_inherited(*id, address))
 }
 
 /// Warns about `--peer` and `--join`, if the `members` in the log contradict them.

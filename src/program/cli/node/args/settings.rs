@@ -222,7 +222,7 @@ impl NodeArgs {
         more.auto_rejoin = self.auto_rejoin;
         more.hold = self.compatible_with;
         more.join = self.join_addresses();
-        more.peer_suffix = self.peer_suffix.clone().map(|suffix| suffix.with_members(self.members()));
+        more.peer_suffix = self.peer_suffix.clone();
         self.access.fill(&mut more)?;
         Ok(more)
     }

@@ -14,7 +14,7 @@ use crate::disk::file_error;
 use crate::error::OpenError;
 
 /// The names that raftkv and etcd use in a data directory.
-const OWN_NAMES: [&str; 18] = [
+const OWN_NAMES: [&str; 19] = [
     "lock",
     "identity",
     "term",
@@ -22,6 +22,7 @@ const OWN_NAMES: [&str; 18] = [
     "snapshot",
     "backup",
     "suspect",
+    "addresses",
     "commit",
     "conflict",
     "restored.new",
