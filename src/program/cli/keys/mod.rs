@@ -7,13 +7,12 @@
 //! | `export`, `import` | keys and values as text |
 //! | `batched_writes` | sends consecutive writes together, for scripts and imports |
 //! | `deleted_range` | the advice after the delete of a prefix or range |
-//! | `empty_bound`, `etcdctl_blocks` | warn about a range with an empty first key, and about a transaction in etcdctl's layout |
+//! | `etcdctl_blocks` | notices a transaction in etcdctl's layout |
 //! | `lost_expiry` | warns that a put has made an expiring key permanent |
 //! | `trace` | the timelines of `--trace` |
 
 pub(crate) mod batched_writes;
 pub(crate) mod deleted_range;
-pub(crate) mod empty_bound;
 pub(crate) mod etcdctl_blocks;
 pub(crate) mod export;
 pub(crate) mod import;

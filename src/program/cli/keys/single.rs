@@ -16,9 +16,9 @@ use raftkv_client::{Client, Error};
 use raftkv_wire::LineForm;
 
 use super::deleted_range::DeletedRange;
+use super::lost_expiry;
 use super::trace::TraceArgs;
 use super::write_args::{ConditionArgs, OnceArgs};
-use super::{empty_bound, lost_expiry};
 use crate::arguments::client::{ReadArgs, ServerArgs, lease_id, time_within};
 use crate::input::typed_lines::{Discard, TypedLines};
 use crate::output::{Format, emit, print_error, results};
@@ -172,7 +172,7 @@ pub fn delete(args: DeleteArgs) -> Exit {
     let prefix = args.prefix.then(|| key.clone());
     let of_range = |range| Action::DeleteRange(range).into_request(Vec::new());
     let request = match args.before {
-        Some(end) => raftkv_wire::range_between(&key, &bytes(end)).map(of_range),
+        Some(end) => raftkv_wire::range_to_delete(&key, &bytes(end)).map(of_range),
         None if args.prefix => raftkv_wire::prefix_to_delete(&key).map(of_range),
         None => Ok(Action::Delete { key }.into_request(args.conditions.expected())),
     };
@@ -243,7 +243,6 @@ pub fn write(
         Ok(request) => request,
         Err(error) => return failed(&error, format),
     };
-    empty_bound::warn(&request);
     trace.run(server.client(), format, |client| send(client, &request, form, format, is_absent))
 }
 

@@ -19,7 +19,7 @@ use crate::cluster::status::{headline, quorum, storage};
 use crate::cluster::{scrub, snapshot, status};
 use crate::coordination::watch;
 use crate::keys::deleted_range::DeletedRange;
-use crate::keys::{empty_bound, trace};
+use crate::keys::trace;
 use crate::output::readable::Style;
 use crate::output::{Format, print_error, results};
 use crate::past::history::VersionListing;
@@ -91,10 +91,7 @@ impl Command {
         }
         match reader.read(line) {
             Ok(LineCommand::Quit) => Command::Leave,
-            Ok(command) => {
-                warn_about_empty_bound(&command);
-                Command::Line(command)
-            }
+            Ok(command) => Command::Line(command),
             Err(error) => Command::Wrong(error),
         }
     }
@@ -106,14 +103,6 @@ fn about_hexadecimal_id(line: &[u8]) -> Option<String> {
     words.next().filter(|verb| verb.eq_ignore_ascii_case(b"LEASE"))?;
     let id = words.take(2).find(|word| word.iter().all(u8::is_ascii_digit))?;
     raftkv_wire::about_hexadecimal_lease(str::from_utf8(id).ok()?)
-}
-
-fn warn_about_empty_bound(command: &LineCommand) {
-    match command {
-        LineCommand::Request { request, .. } => empty_bound::warn(request),
-        LineCommand::Traced(command) => warn_about_empty_bound(command),
-        _ => {}
-    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -41,7 +41,7 @@ pub use history::{author_text, utc_date, write_version, write_version_change};
 pub use raftkv_api::quoting::{
     Purpose, Quotes, Word, characters, key_text, sentence, take_word, write_key, write_value,
 };
-pub use ranges::{Selection, prefix_to_delete, range_between};
+pub use ranges::{Selection, prefix_to_delete, range_between, range_to_delete};
 pub use reader::LineReader;
 pub use replies::{LineForm, write_change, write_found, write_reply, write_reply_as};
 pub use simple::simple_line;

@@ -109,7 +109,7 @@ pub(super) fn parse_limit(word: &[u8]) -> Result<usize, Error> {
 pub(super) fn parse_extent(extent: KeySelector, mut rest: &[u8]) -> Result<KeyRange, Error> {
     match (extent, take_word(&mut rest)?, take_word(&mut rest)?, take_word(&mut rest)?) {
         (KeySelector::Prefix, Some(prefix), None, _) => prefix_to_delete(&prefix.bytes),
-        (KeySelector::Range, Some(first), Some(end), None) => range_between(&first.bytes, &end.bytes),
+        (KeySelector::Range, Some(first), Some(end), None) => range_to_delete(&first.bytes, &end.bytes),
         (KeySelector::Key, ..) => Err(bad_arguments("DELETE alone deletes one key; leave KEY out")),
         (KeySelector::Prefix, ..) => {
             Err(bad_arguments("PREFIX DELETE takes one prefix; write spaces in double quotes"))
@@ -160,6 +160,17 @@ pub fn prefix_to_delete(prefix: &[u8]) -> Result<KeyRange, Error> {
         return Err(bad_arguments("the empty prefix would delete all keys; name a prefix, or a range"));
     }
     Ok(KeyRange::prefix(prefix))
+}
+
+/// Refuses an empty first key, for the same reason as [`prefix_to_delete`]. No key is empty, so the key `\x00` begins the same range.
+pub fn range_to_delete(first: &[u8], end: &[u8]) -> Result<KeyRange, Error> {
+    if first.is_empty() {
+        return Err(bad_arguments(
+            "the empty first key would delete all keys before the end of the range; name the first key, or the least possible \
+             key in a line of raftkv client: RANGE DELETE \"\\x00\" end",
+        ));
+    }
+    range_between(first, end)
 }
 
 /// Refuses swapped bounds, which would silently select nothing.
