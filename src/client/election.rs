@@ -19,8 +19,6 @@ use super::lock::{LockQueue, QueueKey};
 use super::settings::TIMEOUT_MAX;
 use super::{Candidate, Client, Error, HeldLease, Lock, Watcher};
 
-const KIND: &str = "election";
-
 /// This program's lead in an election. If the program drops this value, it resigns.
 #[derive(Debug)]
 #[must_use = "a drop resigns"]
@@ -44,17 +42,24 @@ type Candidates = BTreeMap<(Revision, LeaseId), Candidate>;
 impl Client {
     /// Waits until this program leads the election `name`. Observers then see `value`. If the program dies, the next
     /// candidate leads after `ttl`. An outage longer than the client's timeout ends the wait with an error.
+    ///
+    /// The command `raftkv elect` takes part in the same elections.
     pub fn elect(&mut self, name: impl IntoBytes, value: impl IntoBytes, ttl: Duration) -> Result<Leadership, Error> {
-        LockQueue::new(KIND, &name.into_bytes())?.acquire(self, &value.into_bytes(), ttl).map(Leadership)
+        LockQueue::for_election(&name.into_bytes())?.acquire(self, &value.into_bytes(), ttl).map(Leadership)
     }
 
     /// Begins to follow the leader of the election `name`.
     pub fn observe(&mut self, name: impl IntoBytes) -> Result<Observer, Error> {
-        LockQueue::new(KIND, &name.into_bytes())?.observe(self)
+        LockQueue::for_election(&name.into_bytes())?.observe(self)
     }
 }
 
 impl LockQueue {
+    #[doc(hidden)]
+    pub fn for_election(name: &[u8]) -> Result<LockQueue, Error> {
+        LockQueue::new("election", name)
+    }
+
     /// Begins to follow the first candidate.
     #[doc(hidden)]
     pub fn observe(self, client: &mut Client) -> Result<Observer, Error> {

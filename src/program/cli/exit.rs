@@ -16,7 +16,7 @@ pub enum Exit {
     /// A condition of a write or transaction did not hold, or a lock was not free in time. Also a right that
     /// `raftkv auth check` has not found, and keys that `raftkv revert` has left alone.
     Unmet = 6,
-    /// `raftkv lock` lost its lock before the command had finished.
+    /// `raftkv lock` or `elect` lost its lock before the command had finished.
     LockLost = 7,
     /// An option is out of its range, or contradicts another option or the data directory. Also a locked directory, or
     /// an address in use.

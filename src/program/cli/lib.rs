@@ -9,7 +9,7 @@
 //! | 4 | the outcome of a write is unknown | |
 //! | 5 | with `--exit-status`: there is no such key | |
 //! | 6 | a condition did not hold, a lock was not free in time, `auth check` says no, `revert` has left keys alone, or `import --dry-run` has found differences | |
-//! | 7 | `raftkv lock` has lost its lock | |
+//! | 7 | `raftkv lock` or `elect` has lost its lock | |
 //! | 10, 11, 12 | | configuration, damaged data, input or output |
 //! | 75 | | with `RAFTKV_EXIT_TEMPFAIL=on`: the address is missing or in use, or the clock may be wrong |
 //!
@@ -20,7 +20,7 @@
 //! | `tips` | tips for the commands of etcdctl and redis-cli |
 //! | `keys` | `put`, `get`, `delete`, `add`, `session`, `list`, `txn`, `export` and `import` |
 //! | `folder` | `import` and `export` with a folder of files |
-//! | `coordination` | `lease`, `expiry`, `watch` and `lock` |
+//! | `coordination` | `lease`, `expiry`, `watch`, `lock` and `elect` |
 //! | `past` | `history`, `diff` and `revert` |
 //! | `prompt` | `client`: the prompt, and scripts |
 //! | `cluster` | `status`, `slow`, `ready`, `member`, `transfer`, `scrub`, `snapshot` and `support` |
@@ -136,6 +136,7 @@ enum Command {
     Lease(lease::LeaseArgs),
     Watch(watch::WatchArgs),
     Lock(lock::LockArgs),
+    Elect(lock::ElectArgs),
     History(past::history::HistoryArgs),
     Diff(Box<past::diff::DiffArgs>),
     Revert(Box<past::revert::RevertArgs>),
@@ -261,7 +262,8 @@ fn run_command(command: Command, matches: &ArgMatches, sources: &config::Sources
         Command::Diff(args) => past::diff::run(*args).into(),
         Command::Revert(args) => past::revert::run(*args).into(),
         Command::Watch(args) => watch::run(&args),
-        Command::Lock(args) => lock::run(&args),
+        Command::Lock(args) => lock::lock(&args),
+        Command::Elect(args) => lock::elect(&args),
         Command::Status(args) => status::run(args).into(),
         Command::Slow(args) => slow::run(&args).into(),
         Command::Ready(args) => ready::run(&args).into(),

@@ -145,15 +145,31 @@ fn an_observer_sees_the_successor_of_a_paused_leader() {
     let mut site = site("scheduler", "echo leading; read line");
     let mut first = Running::start_line(&site.cluster, campaign);
     first.talk.hear("leading");
-    let first_key = site.succeed("raftkv list lock/");
+    let first_key = site.succeed("raftkv list election/");
     let mut second = Running::start_line(&site.cluster, &campaign.replace("10.0.0.7", "10.0.0.8"));
     let mut observer = Running::start_line(&site.cluster, observe);
     observer.talk.hear("10.0.0.7:80");
-    eventually("the second host waits", || site.succeed("raftkv list --count lock/") == "2\n");
+    eventually("the second host waits", || site.succeed("raftkv list --count election/") == "2\n");
     kill_leader_and_await_renewal(&mut site, first_key.trim());
     signal(&first.process, Signal::STOP);
     second.talk.hear("leading");
     assert_eq!(next_output(&mut observer), "10.0.0.8:80");
     signal(&first.process, Signal::CONT);
     assert_eq!(first.end().0, Some(7));
+}
+
+#[test]
+fn the_recipe_and_a_program_in_rust_share_one_election() {
+    let [campaign, observe] = commands("Leader election");
+    let site = site("scheduler", "echo leading; read line");
+    let mut client = site.cluster.client();
+    let leadership = client.elect("scheduler", "10.0.0.9:80", Duration::from_secs(600)).unwrap();
+    site.expect(&campaign.replace(" -- ", " --wait 0s -- "), 6, "10.0.0.9:80");
+    let mut observer = Running::start_line(&site.cluster, observe);
+    observer.talk.hear("10.0.0.9:80");
+
+    let mut host = Running::start_line(&site.cluster, campaign);
+    leadership.resign().unwrap();
+    host.talk.hear("leading");
+    assert_eq!(client.observe("scheduler").unwrap().leader().unwrap().value, "10.0.0.7:80");
 }

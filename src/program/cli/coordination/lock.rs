@@ -1,4 +1,6 @@
-//! `raftkv lock`: runs a command while this process holds a lock. `supervision` ends the command in time.
+//! `raftkv lock` and `raftkv elect`: run a command while this process holds a lock. `supervision` ends the command in time.
+//!
+//! An election is a lock whose holder leads. The two commands differ only in the prefix of their keys.
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
@@ -9,7 +11,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use raftkv_base::limits::TTL_MAX;
 use raftkv_base::time_text;
-use raftkv_client::{Candidate, HeldLease, Lock, LockQueue};
+use raftkv_client::{Candidate, Error, HeldLease, Lock, LockQueue};
 
 use super::lock_holder::{self, HolderArgs};
 use super::retries::Retries;
@@ -33,15 +35,36 @@ Examples:
   raftkv lock migration -- ./migrate.sh
   raftkv lock --wait 0s nightly -- make report      exits with status 6 if another process has the lock
   raftkv lock disk -- sh -c 'echo $RAFTKV_FENCING'  each holder gets a higher number than all before it
-  raftkv lock scheduler --value 10.0.0.7:80 -- ./scheduler
-  raftkv lock scheduler --holder                    prints 10.0.0.7:80 while that command runs
+  raftkv lock migration --holder                    prints who has the lock
 
-These locks are separate from those of etcdctl lock and of etcd's other clients.
+These locks are separate from the elections of raftkv elect, and from the locks of etcdctl and etcd's other clients.
 If the lock can't be kept, the command gets SIGTERM and then SIGKILL before another process can have the lock.
 If the command leaves processes behind, they may run for 3s more under the lock. Then they get SIGTERM and SIGKILL.
 Exit status: the command's own status, or 6 lock not acquired in time, 7 lock lost, 126 command not executable, 127 \
 command not found.")]
 pub struct LockArgs {
+    #[command(flatten)]
+    candidate: CandidateArgs,
+}
+
+/// Waits until this process leads an election, and runs a command while it leads
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  raftkv elect scheduler --value 10.0.0.7:80 -- ./scheduler
+  raftkv elect scheduler --holder                   prints 10.0.0.7:80 while that command runs
+  raftkv elect scheduler --holder --watch           prints a further line for each new leader
+
+An election is a lock whose holder leads. Its options, signals and exit statuses are those of raftkv lock.
+Programs that call Client::elect in Rust take part in the same elections. The locks of raftkv lock, and the elections \
+of etcd's clients, are separate.")]
+pub struct ElectArgs {
+    #[command(flatten)]
+    candidate: CandidateArgs,
+}
+
+#[derive(Args, Debug)]
+struct CandidateArgs {
     #[command(flatten)]
     server: TransferArgs,
     /// The lock's TTL, at least 1s. If this process dies, the lock becomes free after the TTL. The command keeps
@@ -57,25 +80,34 @@ pub struct LockArgs {
     value: Option<OsString>,
     #[command(flatten)]
     show: HolderArgs,
-    /// The name of the lock: any bytes, at most 1 KiB
+    /// The name of the lock or election: any bytes, at most 1 KiB
     name: OsString,
     /// A program and its arguments
     #[arg(last = true, required_unless_present = "holder")]
     command: Vec<OsString>,
 }
 
-pub fn run(args: &LockArgs) -> ExitCode {
-    if args.show.holder {
-        return lock_holder::run(&mut args.server.client(&Interrupt::default()), args.name.as_bytes(), &args.show)
-            .into();
-    }
-    lock_and_run(args).map_or_else(ExitCode::from, user_command::exit_code)
+pub fn lock(LockArgs { candidate }: &LockArgs) -> ExitCode {
+    run(candidate, LockQueue::for_lock(candidate.name.as_bytes()))
 }
 
-fn lock_and_run(args: &LockArgs) -> Result<ExitStatus, Exit> {
+pub fn elect(ElectArgs { candidate }: &ElectArgs) -> ExitCode {
+    run(candidate, LockQueue::for_election(candidate.name.as_bytes()))
+}
+
+/// `queue` is an error if the name is invalid.
+fn run(args: &CandidateArgs, queue: Result<LockQueue, Error>) -> ExitCode {
+    if args.show.holder {
+        return lock_holder::run(&mut args.server.client(&Interrupt::default()), queue, &args.show).into();
+    }
+    let queue = queue.map_err(|error| user_command::not_run(&error));
+    queue.and_then(|queue| lock_and_run(args, &queue)).map_or_else(ExitCode::from, user_command::exit_code)
+}
+
+fn lock_and_run(args: &CandidateArgs, queue: &LockQueue) -> Result<ExitStatus, Exit> {
     let interrupt = Interrupt::watch_with_sigquit()?;
     let supervisor = Supervisor::start(&interrupt)?;
-    let mut lock = acquire(args, &interrupt).inspect_err(|_| interrupt.reraise())?;
+    let mut lock = acquire(args, queue, &interrupt).inspect_err(|_| interrupt.reraise())?;
     interrupt.survive_all();
     let ended = run_command(args, &lock, supervisor);
     let loss = match ended.supervision {
@@ -124,11 +156,10 @@ fn is_broken_at_end(lock: &mut Lock) -> bool {
     checked == Ok(true)
 }
 
-fn acquire(args: &LockArgs, interrupt: &Interrupt) -> Result<Lock, Exit> {
+fn acquire(args: &CandidateArgs, queue: &LockQueue, interrupt: &Interrupt) -> Result<Lock, Exit> {
     let own = format!("process {} on {}", std::process::id(), rustix::system::uname().nodename().to_string_lossy());
     let value = bytes(args.value.clone().unwrap_or(own.into()));
     let (wait, began) = (args.wait.unwrap_or(Duration::MAX), Instant::now());
-    let queue = LockQueue::for_lock(args.name.as_bytes()).map_err(|error| user_command::not_run(&error))?;
     let client = &mut args.server.client(interrupt);
     let mut holder = None;
     let mut retries = Retries::default();
@@ -168,7 +199,7 @@ fn describe_holder(Candidate { value, lease, .. }: &Candidate) -> String {
     format!("{name} has the lock, with lease {lease}")
 }
 
-fn run_command(args: &LockArgs, lock: &Lock, supervisor: Supervisor<'_>) -> CommandEnd {
+fn run_command(args: &CandidateArgs, lock: &Lock, supervisor: Supervisor<'_>) -> CommandEnd {
     let grace = (args.ttl / GRACES_PER_TTL).min(GRACE_MAX);
     let deadlines = || {
         // The clock comes first, so a stall between the two readings only shortens the time.

@@ -1,4 +1,4 @@
-//! `raftkv lock --holder`: shows who has a lock, without joining its queue.
+//! `--holder` of `raftkv lock` and `raftkv elect`: shows who has a lock, without joining its queue.
 
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -32,14 +32,12 @@ pub struct HolderArgs {
     json: bool,
 }
 
-pub fn run(client: &mut Client, name: &[u8], args: &HolderArgs) -> Exit {
+pub fn run(client: &mut Client, queue: Result<LockQueue, Error>, args: &HolderArgs) -> Exit {
     let format = if args.json { Format::Json } else { Format::Text };
-    let shown = LockQueue::for_lock(name).and_then(|queue| queue.observe(client)).and_then(|observer| {
-        match observer.leader() {
-            _ if args.watch => follow(observer, format),
-            None if args.exit_status => Ok(Exit::Absent),
-            holder => Ok(emit(&line(holder, format))),
-        }
+    let shown = queue.and_then(|queue| queue.observe(client)).and_then(|observer| match observer.leader() {
+        _ if args.watch => follow(observer, format),
+        None if args.exit_status => Ok(Exit::Absent),
+        holder => Ok(emit(&line(holder, format))),
     });
     shown.unwrap_or_else(|error| failed(&error, format))
 }

@@ -1,10 +1,10 @@
-//! The commands for leases, watches and locks.
+//! The commands for leases, watches, locks and elections.
 //!
 //! | file | content |
 //! |---|---|
-//! | `lease`, `watch`, `lock` | the commands with these names, and `raftkv expiry` |
+//! | `lease`, `watch`, `lock` | the commands with these names, `raftkv expiry` and `raftkv elect` |
 //! | `lease_list`, `register` | `raftkv lease list` and `raftkv lease register` |
-//! | `lock_holder` | `raftkv lock --holder` |
+//! | `lock_holder` | `--holder` of `raftkv lock` and `raftkv elect` |
 //! | `retries` | the reaction of a waiting command to a failed call |
 //! | `watch_event` | the variables and the input for the command of a watch |
 //! | `supervision` | runs the command of a watch, a lock or a registration, and ends it |

@@ -6,7 +6,7 @@ use clap::Command;
 pub const GROUPS: [(&str, &[&str]); 10] = [
     ("Get started", &["demo", "client", "manual", "help"]),
     ("Read and write keys", &["put", "get", "delete", "list", "add", "txn", "session"]),
-    ("Coordinate programs", &["watch", "lock", "lease", "expiry"]),
+    ("Coordinate programs", &["watch", "lock", "elect", "lease", "expiry"]),
     ("Look back and undo", &["history", "diff", "revert"]),
     ("Run a cluster", &["node", "etcd", "config", "member", "transfer", "snapshot"]),
     ("Monitor and diagnose", &["status", "slow", "ready", "scrub", "inspect", "support"]),

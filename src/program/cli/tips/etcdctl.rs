@@ -20,8 +20,8 @@ pub const COMMANDS: &[ForeignCommand] = &[
     (
         "elect",
         Nothing(
-            "raftkv lock NAME --value VALUE -- COMMAND elects a holder, and --holder shows it. This lock is separate from the \
-             elections and locks of etcd's clients; see raftkv manual locks",
+            "raftkv elect NAME --value VALUE -- COMMAND runs the command as the leader, and raftkv elect NAME --holder shows the \
+             leader. These elections are separate from those of etcd's clients; see raftkv manual locks",
         ),
     ),
     ("lease grant TIME", Translate(grant_lease)),
