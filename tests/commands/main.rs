@@ -10,6 +10,7 @@ mod misread_arguments;
 mod next_step;
 mod output;
 mod past;
+mod placeholders;
 mod prompt;
 mod quick_reference;
 mod slow;

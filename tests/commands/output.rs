@@ -43,13 +43,13 @@ fn scripts_put_get_delete_and_list() {
     let at = |arguments: &[&str]| run(&[arguments, &["--server", &servers]].concat());
     expect(&at(&["put", "a", "hello world"]), 0, "OK\n");
     expect(&at(&["get", "a"]), 0, "hello world\n");
-    expect(&at(&["get", "nothing"]), 0, "(nil)\n");
+    expect(&at(&["get", "nothing"]), 0, "");
     expect(&at(&["put", "b", ""]), 0, "OK\n");
     expect(&at(&["list"]), 0, "a\nb\n");
     expect(&at(&["list", "--limit", "1"]), 0, "a\n");
     expect(&at(&["list", "--limit", "0"]), 2, "");
     expect(&at(&["delete", "a"]), 0, "OK\n");
-    expect(&at(&["delete", "a"]), 0, "(nil)\n");
+    expect(&at(&["delete", "a"]), 0, "");
     expect(&run_with_input(&["put", "in", "-", "--server", &servers], b"from\nstdin"), 0, "OK\n");
     let json = at(&["get", "in", "--json"]);
     assert_eq!(json.status.code(), Some(0));

@@ -12,13 +12,13 @@ fn proof_of(task: &str) -> (&'static str, &'static str) {
         "read" => ("", "v"),
         "list" | "watch" => ("", "app/"),
         "history" => ("", "anonymous"),
-        "delete" => ("raftkv get app/k", "(nil)"),
+        "delete" => ("raftkv get --json app/k", r#""found":false"#),
         "write if absent" => ("raftkv get --json k", r#""value":"v","version":1"#),
         "write with a TTL" => ("raftkv expiry --json t", "left_ms"),
         "count" => ("raftkv export", "PUT n 1"),
         "backup" => ("raftkv verify monday.*", "intact"),
         "lock" | "status" => ("", ""),
-        "undo ten minutes" => ("raftkv list app/", "(empty)"),
+        "undo ten minutes" => ("raftkv list --json app/", r#""keys":[]"#),
         _ => panic!("the task {task:?} has no proof"),
     }
 }

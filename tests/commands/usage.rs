@@ -158,9 +158,9 @@ fn one_command_puts_reads_lists_and_deletes() {
     assert_eq!(run(&server, &["get", "greeting"]), done("hello world\n"));
     assert_eq!(run(&server, &["list"]), done("greeting\n"));
     assert_eq!(run(&server, &["delete", "greeting"]), done("OK\n"));
-    assert_eq!(run(&server, &["delete", "greeting"]), done("(nil)\n"));
-    assert_eq!(run(&server, &["get", "greeting"]), done("(nil)\n"));
-    assert_eq!(run(&server, &["list"]), done("(empty)\n"));
+    assert_eq!(run(&server, &["delete", "greeting"]), done(""));
+    assert_eq!(run(&server, &["get", "greeting"]), done(""));
+    assert_eq!(run(&server, &["list"]), done(""));
 }
 
 #[test]
@@ -230,8 +230,8 @@ fn servers_may_be_written_as_for_other_stores() {
         format!("127.0.0.1:0{port}"),
         format!("0.0.0.0:{port}"),
     ] {
-        assert_eq!(run(&form, &["get", "a"]), done("(nil)\n"), "{form:?}");
-        assert_eq!(run("", &["get", "a", "--server", &form]), done("(nil)\n"), "{form:?}");
+        assert_eq!(run(&form, &["get", "a"]), done(""), "{form:?}");
+        assert_eq!(run("", &["get", "a", "--server", &form]), done(""), "{form:?}");
         assert_eq!(piped("", &["client", &form], b"GET a\n"), done("(nil)\n"), "{form:?}");
     }
 }
@@ -320,11 +320,11 @@ fn output_that_nobody_takes_changes_no_failure_into_success() {
         command.args(arguments).env("RAFTKV_SERVERS", &server).stdin(Stdio::null()).stdout(writer);
         command.status().unwrap().code().unwrap()
     };
-    assert_eq!(unread(&["get", "a"]), 0);
+    assert_eq!(unread(&["get", "--json", "a"]), 0);
     assert_eq!(unread(&["get", "--json", ""]), 1, "refused");
     assert_eq!(unread(&["put", "--json", "drop", "1"]), 4, "outcome unknown");
     if std::path::Path::new("/dev/full").exists() {
-        let (status, error) = shell(&server, "$RAFTKV get a > /dev/full");
+        let (status, error) = shell(&server, "$RAFTKV get --json a > /dev/full");
         assert!(status == 1 && error.contains("standard output: No space left"), "{error}");
         let (status, error) = shell(&server, "$RAFTKV put a 1 > /dev/full");
         assert!(status == 1 && error.contains("the write has taken effect"), "{error}");
@@ -410,7 +410,7 @@ fn piped_lines_are_answered_in_order_and_the_worst_status_is_given() {
     let (status, answers) = piped(&server, &["client"], b"PUT drop 1\nNONSENSE\nexit\nPUT never 1\n");
     assert!(answers.starts_with("ERR outcome_unknown ") && answers.lines().count() == 2, "{answers}");
     assert_eq!(status, 4);
-    assert_eq!(run(&server, &["get", "never"]), done("(nil)\n"));
+    assert_eq!(run(&server, &["get", "never"]), done(""));
 }
 
 #[test]

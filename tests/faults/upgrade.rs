@@ -143,7 +143,7 @@ const COMMANDS: [(u32, &[(&str, &str)]); 7] = [
         &[
             ("raftkv put $ROUND/a first && raftkv get $ROUND/a", "first"),
             ("raftkv list $ROUND/", "/a"),
-            ("raftkv put $ROUND/gone 1 && raftkv delete $ROUND/gone && raftkv get $ROUND/gone", "(nil)"),
+            ("raftkv put $ROUND/gone 1 && raftkv delete $ROUND/gone && echo GET $ROUND/gone | raftkv client", "(nil)"),
             ("printf 'PUT line typed\\nGET line\\n' | raftkv client", "typed"),
             ("raftkv status", "leader"),
             ("raftkv status --json", "\"leader\""),

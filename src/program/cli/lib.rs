@@ -2,7 +2,7 @@
 //!
 //! | status | a client command | a node |
 //! |---|---|---|
-//! | 0 | done, also with the answers `(nil)` and `(empty)` | stopped cleanly |
+//! | 0 | done, also for an absent key or an empty listing | stopped cleanly |
 //! | 1 | refused, no leader, damage found, or the answer can't be printed | |
 //! | 2 | wrong usage | wrong usage |
 //! | 3 | no node can be reached, or no node answered in time | |

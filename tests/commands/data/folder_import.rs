@@ -29,7 +29,7 @@ fn an_import_writes_only_the_differences_at_one_revision() {
     site.expect(&format!("{IMPORT} --delete --yes --json"), 0, r#"{"keys":3,"revision":4}"#);
     assert_eq!(site.succeed("raftkv watch --from 4 --limit 1"), "4 PUT c/a 3\n4 PUT c/link 2\n4 DELETE c/old\n");
     site.expect(IMPORT, 0, "Nothing has changed.");
-    site.expect(&format!("raftkv put --ttl 1h c/a 3; {IMPORT} --yes; raftkv expiry c/a"), 0, "(nil)");
+    site.expect(&format!("raftkv put --ttl 1h c/a 3; {IMPORT} --yes; echo EXPIRY c/a | raftkv client"), 0, "(nil)");
 }
 
 #[test]

@@ -35,7 +35,7 @@ fn each_interface_lists_the_versions_of_a_key_with_their_dates_after_a_restart()
         "(anonymous)  PUT one",
     ];
     assert_eq!(changes, expected);
-    assert_has(&expect(cluster, "history absent", 0), &["(empty)\nraftkv: history takes one exact key"]);
+    assert_has(&expect(cluster, "history absent", 0), &["raftkv: history takes one exact key"]);
 
     let versions = objects(&expect(cluster, "history k --json --limit 2", 0));
     let [expired, put] = [0, 1].map(|at| versions[at]["date"].as_str().unwrap());

@@ -13,7 +13,7 @@ fn listed(shell: &Shell) -> Vec<Value> {
 #[test]
 fn root_lists_all_leases_over_several_pages_and_another_user_only_its_own() {
     let cluster = Processes::start_with(1, &["--request-timeout-ms", "60000"]);
-    assert_eq!(Shell::anonymous(&cluster).succeed("lease list"), "(empty)\n");
+    assert_eq!(Shell::anonymous(&cluster).succeed("lease list"), "");
     let granted = Shell::anonymous(&cluster).run("client", &"LEASE GRANT 1h\n".repeat(2000));
     assert!(granted.status.success(), "{}", said(&granted));
     let (root, shop) = (protect(&cluster), Shell::for_user(&cluster, "shop"));

@@ -58,7 +58,7 @@ fn the_manual_takes_a_cluster_from_open_to_protected() {
     root.succeed("role revoke billing --prefix invoices/");
     ada.fail("get invoices/7", 1, "permission_denied");
     root.succeed("user set shop --home other/ --rate 1000");
-    assert_eq!(shop.succeed("list"), "(empty)\n");
+    assert_eq!(shop.succeed("list"), "");
     root.succeed("user remove ada");
     ada.fail("get prices/b", 1, "login_failed");
     root.succeed("auth disable");

@@ -250,7 +250,7 @@ fn wrong_requests_get_their_cause_and_other_sites_stay_out() {
     ] {
         site.expect(&format!("curl $HTTP/v3/{options}"), 0, part);
     }
-    site.expect("raftkv list", 0, "(empty)");
+    assert_eq!(site.succeed("raftkv list"), "");
     site.expect(
         "curl $HTTP/v3beta/kv/put -d '\u{feff}{\r\n\"key\":\"YQ==\",\"value\":\"aGVs\\nbG8=\"}'; raftkv get a",
         0,

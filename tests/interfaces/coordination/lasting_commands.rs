@@ -66,7 +66,7 @@ fn each_command_goes_on_with_a_rotated_token() {
         assert_eq!(service.end(), (Some(0), String::new()));
     }
     waiter.talk.hear("up");
-    assert_eq!(as_root(&site, "raftkv get web/service"), "(nil)\n");
+    assert_eq!(as_root(&site, "raftkv get web/service"), "");
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn without_a_valid_token_a_watch_and_a_lock_end_with_the_cause_and_a_registratio
         assert!(code == Some(status) && said.contains("holds no token") && !said.contains("--ttl"), "{code:?} {said}");
     }
     registration.talk.hear_line_with("holds no token");
-    eventually("the key expires", || as_root(&site, "raftkv get web/service") == "(nil)\n");
+    eventually("the key expires", || as_root(&site, "raftkv get web/service").is_empty());
 
     as_root(&site, "raftkv user token add web t2 > next; mv next token");
     registration.talk.hear_line_with("registered again");
@@ -173,7 +173,7 @@ fn at_a_learned_address_the_services_refuse_an_unrelated_cluster_and_follow_the_
     site.succeed("raftkv put tick unrelated --timeout-ms 60000");
     signal(&registration.process, Signal::CONT);
     registration.talk.hear_line_with("belongs to another cluster");
-    assert_eq!(site.succeed("raftkv get service"), "(nil)\n");
+    assert_eq!(site.succeed("raftkv get service"), "");
     drop(unrelated);
 
     site.succeed(&format!("raftkv recover --new-cluster --yes --data-dir '{}'", site.cluster.data_dir(2).display()));

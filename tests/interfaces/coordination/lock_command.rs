@@ -42,7 +42,7 @@ fn the_exit_status_tells_the_outcome_of_the_command() {
     holder.talk.hear("once");
     signal(&holder.process, Signal::TERM);
     assert_eq!(holder.end().0, Some(42));
-    assert_eq!(Running::start(&cluster, "list", "").talk.line(), "(empty)");
+    assert_eq!(Running::start(&cluster, "list", "").end(), (Some(0), String::new()));
 }
 
 #[test]

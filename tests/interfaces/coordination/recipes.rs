@@ -123,20 +123,21 @@ fn the_unit_brings_a_host_the_correction_of_a_bad_deployment() {
 fn a_service_is_listed_while_it_runs() {
     let [register, list, follow] = commands("Service discovery");
     let mut site = site("web-server", "echo up; read line");
-    let mut observer = Running::start_line(&site.cluster, follow);
-    observer.talk.hear("(empty)");
+    // An empty listing prints nothing into a pipe, so the observer counts the instances.
+    let mut observer = Running::start_line(&site.cluster, &follow.replace("--values", "--count"));
+    observer.talk.hear("0");
     let mut instance = Running::start_line(&site.cluster, register);
     instance.talk.hear("up");
-    assert!(next_output(&mut observer).contains("10.0.0.7:80"));
+    assert_eq!(next_output(&mut observer), "1");
     kill_leader_and_await_renewal(&mut site, "services/web/1");
     assert!(site.succeed(list).contains("10.0.0.7:80"));
     signal(&instance.process, Signal::STOP);
-    assert_eq!(next_output(&mut observer), "(empty)");
+    assert_eq!(next_output(&mut observer), "0");
     signal(&instance.process, Signal::CONT);
-    assert!(next_output(&mut observer).contains("10.0.0.7:80"));
+    assert_eq!(next_output(&mut observer), "1");
     instance.talk.say("end");
     assert_eq!(instance.end().0, Some(0));
-    assert_eq!(site.succeed(list), "(empty)\n");
+    assert_eq!(site.succeed(list), "");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use rustix::process::Signal;
 
+use crate::common::commands::{succeed, text};
 use crate::common::talk::Running;
 use crate::common::terminal::Terminal;
 use crate::common::{Processes, RAFTKV, eventually, require, signal};
@@ -25,8 +26,9 @@ fn end_report(signal: &str) -> String {
     format!("raftkv: the registration has ended because of {signal}; --unregister-on names the signals that end it")
 }
 
+/// The empty text if the key is absent.
 fn value(cluster: &Processes) -> String {
-    Running::start(cluster, "get web", "").talk.line()
+    text(&succeed(cluster, &["get", "web"], "")).trim_end().to_string()
 }
 
 #[test]
@@ -43,7 +45,7 @@ fn a_lost_key_or_lease_comes_back_even_after_a_signal() {
     service.talk.hear(AGAIN);
     assert_eq!(value(&cluster), "one");
     stop(service);
-    assert_eq!(value(&cluster), "(nil)");
+    assert_eq!(value(&cluster), "");
 }
 
 #[test]
@@ -57,7 +59,7 @@ fn the_key_goes_at_the_first_signal_to_stop_even_if_another_signal_follows() {
         signal(&service.process, Signal::HUP);
         service.talk.hear(&end_report(name));
         service.talk.hear("draining");
-        eventually("the key is gone", || value(&cluster) == "(nil)");
+        eventually("the key is gone", || value(&cluster).is_empty());
     }
 }
 
@@ -75,7 +77,7 @@ fn only_the_named_signals_end_the_registration() {
     signal(&service.process, Signal::WINCH);
     service.talk.hear(&end_report("SIGWINCH"));
     service.talk.hear("got it");
-    eventually("the key is gone", || value(&cluster) == "(nil)");
+    eventually("the key is gone", || value(&cluster).is_empty());
     signal(&service.process, Signal::TERM);
     assert_eq!(service.end(), (Some(42), String::new()));
 }
@@ -91,7 +93,7 @@ fn ctrl_c_at_the_commands_terminal_ends_the_registration() {
     terminal.expect("up");
     terminal.type_in("\x03");
     terminal.expect("has ended because of SIGINT");
-    eventually("the key is gone", || value(&cluster) == "(nil)");
+    eventually("the key is gone", || value(&cluster).is_empty());
     std::fs::write(folder.join("drained"), "").unwrap();
     terminal.end();
 }
@@ -122,6 +124,6 @@ fn a_failed_start_leaves_no_key_and_no_lease() {
         let (code, said) = Running::start(&cluster, words, "").end();
         assert!(code == Some(status) && said.contains(cause), "{words}: {code:?} {said}");
     }
-    assert_eq!(value(&cluster), "(nil)");
+    assert_eq!(value(&cluster), "");
     assert_eq!(Running::start(&cluster, "lease list --json", "").end(), (Some(0), String::new()));
 }

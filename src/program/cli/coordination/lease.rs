@@ -12,12 +12,12 @@ use raftkv_wire::LineForm;
 
 use super::lease_list;
 use super::register::{self, RegisterArgs};
+use crate::Exit;
 use crate::arguments::client::{ServerArgs, lease_id, time_within};
 use crate::keys::single::{bytes, failed, format, write};
 use crate::keys::trace::TraceArgs;
-use crate::output::emit;
 use crate::output::readable::Style;
-use crate::{Exit, output};
+use crate::output::{emit, placeholder};
 
 /// Grants, keeps, ends, shows and lists leases. The keys of a lease disappear when it ends
 #[derive(Args, Debug)]
@@ -49,7 +49,7 @@ enum LeaseVerb {
     /// Ends the lease, and deletes its keys
     #[command(alias = "revoke")]
     End(NamedLease),
-    /// Prints the time that the lease has left and the number of its keys, or (nil)
+    /// Prints the time that the lease has left and the number of its keys. Without such a lease, only a terminal gets (nil)
     Show {
         #[command(flatten)]
         lease: NamedLease,
@@ -83,7 +83,7 @@ struct NoTimeArgs {
     exit_status: bool,
 }
 
-/// Prints the time that a key has left, or (nil) if the key is absent or permanent
+/// Prints the time that a key has left. For an absent or permanent key, only a terminal gets (nil)
 #[derive(Args, Debug)]
 #[command(after_help = "Example:\n  raftkv put --ttl 30s code 4711 && raftkv expiry code")]
 pub struct ExpiryArgs {
@@ -120,7 +120,7 @@ fn show(server: &ServerArgs, request: &Request, absent: &NoTimeArgs) -> Exit {
         Ok(Outcome::TimeLeft { left: Some(left), .. }) if !server.answers.json => {
             emit(time_left_line(left, Style::for_stdout()).as_bytes())
         }
-        Ok(outcome) => emit(&output::outcome(outcome, format(server))),
+        Ok(outcome) => emit(&placeholder::single_outcome(outcome, format(server))),
         Err(error) => failed(&error, format(server)),
     }
 }

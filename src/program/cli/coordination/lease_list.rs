@@ -17,7 +17,7 @@ use crate::Exit;
 use crate::arguments::client::ServerArgs;
 use crate::output::readable::Style;
 use crate::output::table::or_dash;
-use crate::output::{self, emit, emit_part};
+use crate::output::{self, emit, emit_part, placeholder};
 
 pub fn run(server: &ServerArgs) -> Exit {
     let mut client = server.client();
@@ -43,7 +43,7 @@ pub fn run(server: &ServerArgs) -> Exit {
         is_empty &= page.leases.is_empty();
         next_after = page.next_after;
     }
-    if is_empty && !json { emit(b"(empty)\n") } else { Exit::Done }
+    if is_empty && !json { emit(placeholder::for_stdout(placeholder::EMPTY).as_bytes()) } else { Exit::Done }
 }
 
 fn ask(client: &mut Client, after: LeaseId) -> Result<LeasePage, Error> {

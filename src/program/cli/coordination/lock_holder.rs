@@ -12,13 +12,13 @@ use serde_json::json;
 use super::retries::Retries;
 use super::watch::end_with_reader;
 use crate::keys::single::failed;
-use crate::output::{Format, emit, emit_part};
+use crate::output::{Format, emit, emit_part, placeholder};
 use crate::{Exit, output};
 
 #[derive(Args, Debug)]
 #[group(conflicts_with_all = ["command", "ttl", "wait", "value"])]
 pub struct HolderArgs {
-    /// Take no lock. Print the value of its holder, or (nil) if the lock is free
+    /// Take no lock. Print the value of its holder. For a free lock, only a terminal or --watch gets (nil)
     #[arg(long)]
     pub holder: bool,
     /// With --holder: print a further line whenever the holder changes, until Ctrl-C
@@ -37,6 +37,7 @@ pub fn run(client: &mut Client, queue: Result<LockQueue, Error>, args: &HolderAr
     let shown = queue.and_then(|queue| queue.observe(client)).and_then(|observer| match observer.leader() {
         _ if args.watch => follow(observer, format),
         None if args.exit_status => Ok(Exit::Absent),
+        None if !args.json => Ok(emit(placeholder::for_stdout(placeholder::NIL).as_bytes())),
         holder => Ok(emit(&line(holder, format))),
     });
     shown.unwrap_or_else(|error| failed(&error, format))
@@ -70,10 +71,8 @@ fn line(holder: Option<&Candidate>, format: Format) -> BytesMut {
         output::line(&mut out, &json!({ "held": holder.is_some(), "value": value, "lease": lease }));
         return out;
     }
-    match holder {
-        Some(holder) => raftkv_wire::write_value(&holder.value, &mut out),
-        None => out.put_slice(b"(nil)"),
-    }
+    let Some(holder) = holder else { return placeholder::NIL.into() };
+    raftkv_wire::write_value(&holder.value, &mut out);
     out.put_u8(b'\n');
     out
 }

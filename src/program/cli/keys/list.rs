@@ -13,10 +13,10 @@ use super::single::{bytes, failed, format};
 use super::trace::TraceArgs;
 use crate::arguments::client::{PrefixFlag, ReadArgs, ServerArgs};
 use crate::arguments::pasted::warn_about_pattern;
-use crate::output::{Format, emit_part, print_error, results};
+use crate::output::{Format, emit_part, placeholder, print_error, results};
 use crate::{Exit, output};
 
-/// Prints keys in order, each on its own line, or (empty)
+/// Prints keys in order, each on its own line. Without keys, it prints (empty) to a terminal, and nothing into a pipe
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -144,7 +144,7 @@ impl PagePrinter {
                 self.is_ambiguous |= page.pairs.iter().any(|(key, found)| is_split(key, &found.value));
                 results::raw_page(&page, between, end)
             }
-            (format, outcome) => output::outcome(outcome, format),
+            (format, outcome) => placeholder::single_outcome(outcome, format),
         })
     }
 

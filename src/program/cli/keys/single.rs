@@ -21,7 +21,7 @@ use super::trace::TraceArgs;
 use super::write_args::{ConditionArgs, OnceArgs};
 use crate::arguments::client::{ReadArgs, ServerArgs, lease_id, time_within};
 use crate::input::typed_lines::{Discard, TypedLines};
-use crate::output::{Format, emit, print_error, results};
+use crate::output::{Format, emit, placeholder, print_error, results};
 use crate::{Exit, output};
 
 /// Stores a value under a key
@@ -56,7 +56,7 @@ pub struct PutArgs {
     value: OsString,
 }
 
-/// Prints the value of a key, or (nil)
+/// Prints the value of a key. For an absent key, it prints (nil) to a terminal, and nothing into a pipe
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -87,7 +87,7 @@ pub struct GetArgs {
     key: OsString,
 }
 
-/// Removes a key, or all keys of a prefix or range. For one key, it prints OK, or (nil) if the key was absent
+/// Removes a key, or all keys of a prefix or range. For one key, it prints OK if the key existed
 #[derive(Args, Debug)]
 #[command(
     after_help = "Examples:\n  raftkv delete greeting\n  raftkv delete -e greeting || echo 'there was none'\n  raftkv delete --prefix user/"
@@ -266,7 +266,11 @@ fn send(
 
 fn print_written(request: &Request, outcome: Outcome, form: LineForm, format: Format) -> Exit {
     let unmet = results::why_unmet(request, &outcome);
-    let exit = emit(&results::answer(request, outcome, form, format));
+    let answer = match (form, format) {
+        (LineForm::Plain, Format::Text) => placeholder::single_outcome(outcome, format),
+        _ => results::answer(request, outcome, form, format),
+    };
+    let exit = emit(&answer);
     match &unmet {
         Some(why) if format != Format::Json => print_error(why),
         None if exit != Exit::Done => print_error("the write has taken effect; only its answer could not be printed"),
@@ -286,7 +290,7 @@ pub fn get(args: GetArgs) -> Exit {
         Ok(Outcome::Value { found, .. }) if args.raw => {
             emit(&found.map_or_else(Bytes::new, |found| found.value.into()))
         }
-        Ok(outcome) => emit(&output::outcome(outcome, format)),
+        Ok(outcome) => emit(&placeholder::single_outcome(outcome, format)),
         Err(error) => failed(&error, format),
     };
     args.trace.run(args.server.reader(args.read), if args.raw { Format::Raw } else { format }, print)

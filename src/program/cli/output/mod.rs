@@ -3,6 +3,7 @@
 //! | file | content |
 //! |---|---|
 //! | `results` | prints the results of transactions, scans, leases and watches |
+//! | `placeholder` | keeps `(nil)` and `(empty)` out of pipes |
 //! | `readable` | sizes, durations and dates, for a terminal and for a pipe |
 //! | `table` | aligns the columns of tables |
 //! | `progress` | shows the progress of long commands |
@@ -13,6 +14,7 @@
 pub(crate) mod destination;
 pub(crate) mod journal;
 pub(crate) mod log_filter;
+pub(crate) mod placeholder;
 pub(crate) mod progress;
 pub(crate) mod readable;
 pub(crate) mod results;
@@ -185,9 +187,9 @@ pub fn outcome(outcome: Outcome, format: Format) -> BytesMut {
         (Format::Json, outcome) => line(&mut out, &outcome_json(&outcome)),
         // A program that writes a line to `raftkv client` waits for an answer, so an empty listing prints a line even
         // with --raw.
-        (_, Outcome::Keys { keys, .. }) if keys.is_empty() => out.extend_from_slice(b"(empty)\n"),
+        (_, Outcome::Keys { keys, .. }) if keys.is_empty() => out.extend_from_slice(placeholder::EMPTY.as_bytes()),
         (_, Outcome::Scanned { page, .. }) if page.count == 0 && page.content != ScanContent::Count => {
-            out.extend_from_slice(b"(empty)\n")
+            out.extend_from_slice(placeholder::EMPTY.as_bytes())
         }
         (Format::Raw, Outcome::Scanned { page, .. }) if !page.pairs.is_empty() => {
             out = results::raw_page(&page, b' ', b'\n')

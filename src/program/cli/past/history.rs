@@ -19,7 +19,7 @@ use crate::keys::list::count_from_one;
 use crate::keys::single::{bytes, format};
 use crate::output::readable::precise_date;
 use crate::output::table::or_dash;
-use crate::output::{Format, emit_part, print_error};
+use crate::output::{Format, emit_part, placeholder, print_error};
 use crate::{Exit, output};
 
 const HEADER: [&str; 3] = ["REVISION", "DATE (LOCAL TIME)", "USER"];
@@ -70,7 +70,8 @@ pub fn run(args: HistoryArgs) -> Exit {
 
 fn print_from_cluster(args: HistoryArgs) -> Exit {
     let versions = PagedVersions { key: bytes(args.key), until: None, left: args.limit };
-    let (mut client, mut listing) = (args.server.client(), VersionListing::new(versions, format(&args.server)));
+    let mut client = args.server.client();
+    let mut listing = VersionListing::with_table(versions, VersionTable::new(format(&args.server)));
     while let Some(page) = listing.next_page(&mut client) {
         match page.map(|lines| emit_part(&lines)) {
             Ok(ControlFlow::Continue(())) => {}
@@ -116,14 +117,14 @@ impl VersionListing {
         }
     }
 
+    /// A listing for `raftkv client`, which prints an answer for each line.
     pub fn new(versions: PagedVersions, format: Format) -> VersionListing {
-        VersionListing {
-            versions,
-            table: VersionTable::new(format),
-            oldest: Revision::ZERO,
-            has_unknown_author: false,
-            is_empty: true,
-        }
+        let table = VersionTable { placeholder: placeholder::EMPTY, ..VersionTable::new(format) };
+        VersionListing::with_table(versions, table)
+    }
+
+    fn with_table(versions: PagedVersions, table: VersionTable) -> VersionListing {
+        VersionListing { versions, table, oldest: Revision::ZERO, has_unknown_author: false, is_empty: true }
     }
 
     /// The lines of the next page. `None` after the last page.
@@ -147,11 +148,14 @@ pub(super) struct VersionTable {
     /// The widths of the first columns.
     widths: [usize; 3],
     has_header: bool,
+    /// The text of a table without versions.
+    placeholder: &'static str,
 }
 
 impl VersionTable {
     pub fn new(format: Format) -> VersionTable {
-        VersionTable { format, widths: HEADER.map(str::len), has_header: false }
+        let placeholder = placeholder::for_stdout(placeholder::EMPTY);
+        VersionTable { format, widths: HEADER.map(str::len), has_header: false, placeholder }
     }
 
     /// Widens the columns for these versions.
@@ -168,7 +172,7 @@ impl VersionTable {
             return objects(versions);
         }
         if !self.has_header && versions.is_empty() {
-            return "(empty)\n".into();
+            return self.placeholder.into();
         }
         self.fit(versions);
         let mut out = BytesMut::new();

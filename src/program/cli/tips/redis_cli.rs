@@ -27,7 +27,7 @@ pub const COMMANDS: &[ForeignCommand] = &[
     ("decr KEY", Use("add {KEY} -1")),
     ("incrby KEY AMOUNT", Use("add {KEY} {AMOUNT}")),
     ("decrby KEY AMOUNT", Translate(subtract)),
-    ("ttl KEY|pttl KEY", Noted("expiry {KEY}", "this prints (nil) both for an absent key and for a permanent one")),
+    ("ttl KEY|pttl KEY", Noted("expiry {KEY}", "this prints the same for an absent key and for a permanent one")),
     (
         "expire|pexpire|persist",
         Nothing(

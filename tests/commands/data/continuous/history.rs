@@ -33,7 +33,7 @@ fn the_backup_names_the_authors_that_the_cluster_has_forgotten() {
     let found = site.succeed(&format!("{HISTORY} --json"));
     assert_eq!(column(&found, "user"), ["ada"; 3]);
     assert_eq!(column(&found, "value"), ["3", "null", "1"]);
-    site.expect("raftkv history nothing --from-backup backup", 0, "(empty)");
+    site.expect("raftkv history nothing --from-backup backup", 0, "the backup has no version of this key");
     site.expect("raftkv backup file; raftkv history n --from-backup file", 0, "(unknown)  PUT 3");
 }
 
