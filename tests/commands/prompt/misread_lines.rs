@@ -69,6 +69,17 @@ fn a_script_stores_a_misplaced_option_and_warns_without_its_value() {
 }
 
 #[test]
+fn a_file_in_the_protocol_of_redis_runs_no_value() {
+    let cluster = owned_by_ada();
+    for first_line in ["", "SELECT 0\r\n", "TXN\r\n"] {
+        let load = format!("{first_line}*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$20\r\nCOMMIT\r\ndelete owner\r\n");
+        let done = run(&cluster, &["client"], load);
+        assert!(done.status.code() == Some(1) && text(&done.stderr).contains("redis-cli --pipe"), "{done:?}");
+        assert_eq!(all_keys(&cluster), "PUT owner ada\n");
+    }
+}
+
+#[test]
 fn a_pasted_block_stops_at_its_first_error() {
     require!("script");
     let (cluster, state) = (owned_by_ada(), temporary_directory());

@@ -13,6 +13,8 @@
 //! | `*` | Redis's protocol, RESP |
 //! | `16` | refused; this byte begins a TLS handshake, which a node with certificates handles before this code runs |
 //! | any other byte | refused |
+//!
+//! Text can also precede the requests of another protocol. The line protocol then closes the connection at their first line.
 
 use std::sync::Arc;
 

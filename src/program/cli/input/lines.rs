@@ -202,6 +202,11 @@ impl Lines {
         if line.ends_with(b"\r") && ending != Ending::Continued {
             line.truncate(line.len() - 1);
         }
+        if self.content == Content::Commands
+            && let Err(error) = raftkv_wire::check_protocol(&line)
+        {
+            return self.end_with(error);
+        }
         if line.len() <= self.line_bytes_max || self.content == Content::Parts {
             return Next::Line(line.freeze());
         }

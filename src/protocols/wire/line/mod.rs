@@ -16,6 +16,7 @@
 //! | `describe.rs` | conditions and transactions as text for people |
 //! | `encoding.rs` | byte-order marks, UTF-16 and line ends, as editors save them |
 //! | `foreign.rs` | commands of other stores that people type out of habit |
+//! | `other_protocols.rs` | notices a line of another protocol, which ends the input |
 //! | `simple` | finds the simple requests |
 
 mod commands;
@@ -25,6 +26,7 @@ mod foreign;
 mod front;
 mod history;
 mod leases;
+mod other_protocols;
 mod ranges;
 mod reader;
 mod replies;
@@ -38,6 +40,7 @@ pub use encoding::{BYTE_ORDER_MARK, check_returns, looks_wide, too_wide, without
 pub use foreign::{Alternative, about_hexadecimal_lease, instead_of};
 pub use front::without_modifiers;
 pub use history::{author_text, utc_date, write_version, write_version_change};
+pub use other_protocols::check_protocol;
 pub use raftkv_api::quoting::{
     Purpose, Quotes, Word, characters, key_text, sentence, take_word, write_key, write_value,
 };

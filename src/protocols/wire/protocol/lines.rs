@@ -236,6 +236,10 @@ impl Protocol for Lines {
         if is_first && crate::looks_like_http(line) && !mutant(Guard::HttpRefused) {
             return Next::Last { reply: http_reply(), reason: CloseReason::Http };
         }
+        if let Err(refused) = crate::check_protocol(line) {
+            self.end_watch();
+            return Next::Last { reply: error(refused), reason: CloseReason::UnknownProtocol };
+        }
         self.on_line(line, found.is_some())
     }
 

@@ -404,6 +404,31 @@ fn a_later_line_may_look_like_http() {
 }
 
 #[test]
+fn no_value_of_another_protocol_runs_after_a_line_of_text() {
+    const RESP: &str = "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$18\r\nCOMMIT\r\nDELETE a\r\n\r\n";
+    for (text, other) in [
+        ("SELECT 0\r\n", RESP),
+        ("\r\n", RESP),
+        ("SELECT 0", RESP),
+        ("TXN\r\n", RESP),
+        ("SELECT 0\r\n", "\0\0\0\u{b}\nDELETE a\n\n"),
+        ("SELECT 0\r\n", "POST /v1/txn HTTP/1.1\r\nHost: a\r\n\r\nDELETE a\r\n"),
+        ("PROXY TCP4 127.0.0.1 127.0.0.1 40000 5001\r\n", "PUT /v1/kv/a HTTP/1.1\r\n"),
+    ] {
+        let input = [text, other].concat();
+        for step in [1, 7, input.len()] {
+            let mut talk = talk();
+            for chunk in input.as_bytes().chunks(step) {
+                talk.says(chunk);
+            }
+            assert!(talk.asks().is_empty(), "{input:?} ran {:?}", talk.asks());
+            assert!(talk.hears().contains("none of them runs"), "{input:?}");
+            assert_eq!(talk.pipeline.finished(), Some(CloseReason::UnknownProtocol), "{input:?}");
+        }
+    }
+}
+
+#[test]
 fn a_line_that_never_ends_is_answered_and_ends_the_connection() {
     let mut talk = talk();
     talk.says("PING\nPUT a ");

@@ -12,6 +12,7 @@ use super::foreign::{Alternative, instead_of};
 use super::front::Modifiers;
 use super::history::parse_history;
 use super::leases::parse_lease;
+use super::other_protocols::names_host;
 use super::ranges::{parse_extent, parse_listing, parse_watch};
 use super::replies::LineForm;
 use super::words::{parsed, shown, shown_verb, take_verb};
@@ -112,10 +113,9 @@ impl LineCommand {
 pub fn looks_like_http(line: &[u8]) -> bool {
     let version = line.len().checked_sub(b" HTTP/1.1".len()).map(|start| &line[start..]);
     let ends_in_version = version.is_some_and(|v| v.starts_with(b" HTTP/1.") && v[v.len() - 1].is_ascii_digit());
-    let names_host = line.get(..5).is_some_and(|start| start.eq_ignore_ascii_case(b"Host:"));
     // An HTTP/2 client begins with this line, and sends its requests in binary frames.
     let is_preface = line == b"PRI * HTTP/2.0";
-    ends_in_version || names_host || is_preface || line.starts_with(b"POST ")
+    ends_in_version || names_host(line) || is_preface || line.starts_with(b"POST ")
 }
 
 /// Writes the line that stores `value` under `key`, with its LF. A node accepts it as the first line of a connection, too:
