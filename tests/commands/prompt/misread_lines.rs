@@ -69,6 +69,17 @@ fn a_script_stores_a_misplaced_option_and_warns_without_its_value() {
 }
 
 #[test]
+fn a_script_runs_no_write_without_its_refused_guard() {
+    let cluster = owned_by_ada();
+    let etcdctl = "value(\"owner\") = \"bob\"\n\nput owner eve\n\nput owner nobody\n\n";
+    for script in [&BARE_TRANSACTION.replace('\r', "\n"), "BEGIN\nDELETE owner\nPUTT a 1\nCOMMIT\n", etcdctl] {
+        let done = run(&cluster, &["client"], script);
+        assert!(done.status.code() == Some(1) && text(&done.stderr).contains("send ABORT"), "{done:?}");
+        assert_eq!(all_keys(&cluster), "PUT owner ada\n");
+    }
+}
+
+#[test]
 fn a_file_in_the_protocol_of_redis_runs_no_value() {
     let cluster = owned_by_ada();
     for first_line in ["", "SELECT 0\r\n", "TXN\r\n"] {
@@ -86,6 +97,8 @@ fn a_pasted_block_stops_at_its_first_error() {
     let mut terminal = Terminal::open(&cluster, state.path());
     terminal.type_in(&pasted(BARE_TRANSACTION));
     terminal.expect("stops at the error in its line 1; skipped 4 later lines");
+    terminal.type_in("ABORT\r");
+    terminal.expect("aborted");
     // An unmet condition is no error. A refusal of the node is one, and so is a spoiled transaction.
     terminal.type_in(&pasted("IF ABSENT PUT owner bob\nPUT first 1\nADD owner 1\nPUT second 2\n\n"));
     terminal.expect("stops at the error in its line 3; skipped 1 later line\r");

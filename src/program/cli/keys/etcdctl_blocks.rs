@@ -4,14 +4,9 @@
 const BLOCKS_WARNING: &str = "warning: unlike in etcdctl txn, an empty line begins no other branch, so all these operations belong \
     to one branch; write ELSE before the operations for failure, or remove the empty lines";
 
-/// The beginnings of etcdctl's comparisons.
-const COMPARISONS: [&[u8]; 9] =
-    [b"value(", b"val(", b"version(", b"ver(", b"create(", b"c(", b"mod(", b"m(", b"lease("];
-
 /// Advice for a line that is a comparison of etcdctl.
 pub fn about_comparison(line: &[u8]) -> Option<&'static str> {
-    let line = raftkv_wire::without_mark(line).trim_ascii_start();
-    COMPARISONS.iter().any(|start| line.starts_with(start)).then_some(
+    raftkv_wire::is_etcdctl_comparison(line).then_some(
         "this is a comparison of etcdctl txn; write conditions such as IF VALUE \"1\" key, and ELSE before the operations for \
          failure: see raftkv txn --help",
     )

@@ -129,6 +129,8 @@ impl TransactionText {
         let mut command = self.reader.read(line);
         if is_first && !self.reader.is_in_transaction() {
             self.is_bare = true;
+            // The reader has refused a first condition, and would hold back the writes.
+            self.reader = LineReader::default();
             command = self.reader.read(b"TXN").and_then(|_| self.reader.read(line));
         }
         match command? {

@@ -39,7 +39,6 @@ use super::Exit;
 use super::arguments::client::{AnswerArgs, ReadArgs, ServerArgs};
 use super::input::interrupt::mark_as_handled;
 use super::input::lines::Lines;
-use super::keys::etcdctl_blocks;
 use super::output::{Format, print_error};
 use super::tips;
 
@@ -200,15 +199,7 @@ fn run_lines(interpreter: &mut PromptInterpreter, block: &str, interrupt: &Atomi
     let lines: Vec<&str> = block.lines().collect();
     let last = lines.iter().rposition(|line| !line.trim().is_empty()).unwrap_or(0);
     for (position, line) in lines.iter().enumerate() {
-        let mut command = read_typed(line, &mut interpreter.reader);
-        // Some terminals don't mark a paste. Its further lines then arrive one by one, and must not run without this condition.
-        if position == last
-            && let Command::Wrong(error) = &mut command
-            && !interpreter.reader.is_in_transaction()
-            && is_meant_as_condition(line)
-        {
-            *error = interpreter.reader.refuse_bare_transaction();
-        }
+        let command = read_typed(line, &mut interpreter.reader);
         tell_refusal(interpreter.reader.new_refusal());
         interpreter.printer.worst = Exit::Done;
         if interpreter.run(command, &mut io::stdout())? == Flow::Leave {
@@ -224,23 +215,14 @@ fn run_lines(interpreter: &mut PromptInterpreter, block: &str, interrupt: &Atomi
                 "the pasted block stops at the error in its line {}; skipped {skipped}",
                 position + 1
             ));
-            if is_meant_as_condition(lines[last]) {
-                interpreter.reader.refuse_bare_transaction();
-                print_error("the block ends with a condition, so no line runs up to COMMIT or ABORT");
+            if raftkv_wire::guard_fault(lines[last].as_bytes()).is_some() {
+                interpreter.reader.block_writes();
+                print_error("the block ends with a condition or BEGIN, so no write runs up to COMMIT or ABORT");
             }
             break;
         }
     }
     Ok(Flow::Continue)
-}
-
-/// Whether the line is a condition for later lines, even a faulty one, or one of etcdctl.
-fn is_meant_as_condition(line: &str) -> bool {
-    const WRITES: [&str; 5] = ["PUT", "DELETE", "ADD", "SET", "DEL"];
-    let mut words = line.trim_start_matches('\u{feff}').split_whitespace();
-    let begins_with_if = words.next().is_some_and(|first| first.eq_ignore_ascii_case("IF"));
-    let has_write = words.any(|word| WRITES.iter().any(|verb| word.eq_ignore_ascii_case(verb)));
-    (begins_with_if && !has_write) || etcdctl_blocks::about_comparison(line.as_bytes()).is_some()
 }
 
 /// Reads a line at a terminal, and prints its hint.

@@ -65,6 +65,10 @@ const NO_COUNTERPART: &str = "the prompt has no exact counterpart; HELP lists th
 
 /// Replaces the message of `error` if its `line` shows a foreign command.
 pub fn improve(error: &mut Error, line: &[u8]) {
+    // The user must learn that later writes don't run.
+    if raftkv_wire::guard_fault(line).is_some() {
+        return;
+    }
     let words = line.split(|byte| *byte == b' ').filter(|word| !word.is_empty()).take(WORDS_MAX);
     let words: Vec<String> = words.map(|word| String::from_utf8_lossy(word).to_lowercase()).collect();
     let Some(verb) = words.first() else { return };

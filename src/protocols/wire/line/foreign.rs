@@ -43,7 +43,7 @@ const FOREIGN: &[(&[&str], Alternative)] = &[
     (&["PTTL"], Use("EXPIRY key")),
     (&["LOCK"], Nothing("run raftkv lock in a shell; its locks are separate from those of etcd's clients")),
     (&["ELECT"], Nothing("run raftkv elect in a shell; its elections are separate from those of etcd's clients")),
-    (&["MULTI", "EXEC", "BEGIN"], Use("TXN, then the operations, then COMMIT; without TXN, each line runs alone")),
+    (&["MULTI", "EXEC", "BEGIN"], Use("TXN, then the operations, then COMMIT")),
     (&["ROLLBACK", "DISCARD"], Use("ABORT")),
     (&["SETNX"], Use("PUT with a condition: IF ABSENT PUT key value")),
     (&["CAS"], Use("PUT with a condition: IF VALUE \"old\" PUT key new")),

@@ -11,6 +11,7 @@
 //! | `leases.rs` | times to live, and the commands of leases |
 //! | `history.rs` | the line `HISTORY`, and its reply |
 //! | `reader.rs` | collects the lines of a transaction |
+//! | `guards.rs` | tells whether a refused line was meant to guard later writes |
 //! | `replies.rs` | writes a reply |
 //! | `timelines.rs` | writes the timelines after `TRACE` |
 //! | `describe.rs` | conditions and transactions as text for people |
@@ -24,6 +25,7 @@ mod describe;
 mod encoding;
 mod foreign;
 mod front;
+mod guards;
 mod history;
 mod leases;
 mod other_protocols;
@@ -39,6 +41,7 @@ pub use describe::{describe_lease, describe_transaction, describe_unmet};
 pub use encoding::{BYTE_ORDER_MARK, check_returns, looks_wide, too_wide, without_mark};
 pub use foreign::{Alternative, about_hexadecimal_lease, instead_of};
 pub use front::without_modifiers;
+pub use guards::{guard_fault, is_etcdctl_comparison};
 pub use history::{author_text, utc_date, write_version, write_version_change};
 pub use other_protocols::check_protocol;
 pub use raftkv_api::quoting::{

@@ -4,7 +4,12 @@
 //! |---|---|---|---|
 //! | outside | `TXN` | open | none |
 //! | outside | a faulty `TXN` | refused | none |
-//! | outside | a condition, directly after an unknown command such as `BEGIN` | refused | an error |
+//! | outside | a guard (`guards.rs`), such as a condition or `BEGIN` | blocked | an error |
+//! | blocked | a write | blocked | an error |
+//! | blocked | `TXN` | refused | none |
+//! | blocked | `COMMIT` | outside | an error |
+//! | blocked | `ABORT` | outside | `aborted` |
+//! | blocked | any other | blocked | the same as outside |
 //! | open | a condition, an operation, `ELSE` | open | none |
 //! | open | `COMMIT` | outside | the result of the transaction |
 //! | refused | `COMMIT` | outside | the error of the first faulty line |
@@ -12,24 +17,38 @@
 //! | open, refused | `QUIT`, or the end of the input | | an error |
 //! | open, refused | any other | refused | none |
 //!
-//! So a transaction gets exactly one reply, and none of its lines ever runs alone.
+//! So a transaction gets exactly one reply, and none of its lines ever runs alone. In the state blocked, each line gets its reply,
+//! because the client has begun no transaction, and may wait for that reply.
+
+use std::mem::take;
 
 use raftkv_api as api;
-use raftkv_api::{Action, Condition, Error, ErrorCode, PagedScan, ReadBy, Request, ScanContent, Transaction, WriteId};
+use raftkv_api::{Action, Condition, Error, PagedScan, ReadBy, Request, ScanContent, Transaction, WriteId};
 
 use super::commands::{LineCommand, checked, parse_line};
 use super::encoding::without_mark;
-use super::front::{Modifiers, take_expected};
+use super::front::take_expected;
+use super::guards::{guard_fault, means_to_begin};
 use super::ranges::Selection;
 use super::replies::LineForm;
 use super::words::{shown, take_verb};
 use raftkv_api::quoting::{bad_arguments, take_word};
 
+const BLOCKED: &str = "no write runs up to COMMIT or ABORT; send ABORT, and begin again with TXN";
+
 #[derive(Debug, Default)]
 pub struct LineReader {
-    open: Option<Box<OpenTransaction>>,
-    /// The last line was an unknown command, which may have been meant as `TXN`.
-    follows_unknown: bool,
+    state: ReaderState,
+}
+
+#[derive(Debug, Default)]
+enum ReaderState {
+    #[default]
+    Outside,
+    /// A guard was refused, and the writes after it must not run without it.
+    Blocked,
+    /// The transaction is open or refused.
+    InTransaction(Box<OpenTransaction>),
 }
 
 #[derive(Debug, Default)]
@@ -50,14 +69,19 @@ impl LineReader {
     pub fn read(&mut self, line: &[u8]) -> Result<LineCommand, Error> {
         let line = without_mark(line);
         let is = |word: &str| line.trim_ascii().eq_ignore_ascii_case(word.as_bytes());
-        if let Some(open) = self.open.take_if(|_| is("COMMIT") || is("ABORT")) {
-            self.follows_unknown = false;
-            return if is("COMMIT") { open.commit() } else { Ok(LineCommand::Aborted) };
-        }
-        match &mut self.open {
-            None => self.read_outside(line),
-            Some(_) if is("QUIT") => Ok(LineCommand::Quit),
-            Some(open) => {
+        match &mut self.state {
+            ReaderState::Blocked | ReaderState::InTransaction(_) if is("ABORT") => {
+                self.state = ReaderState::Outside;
+                Ok(LineCommand::Aborted)
+            }
+            ReaderState::Blocked | ReaderState::InTransaction(_) if is("COMMIT") => match take(&mut self.state) {
+                ReaderState::InTransaction(open) => open.commit(),
+                _ => Err(bad_arguments("nothing was done, because a transaction must begin with the word TXN")),
+            },
+            ReaderState::Outside => self.read_outside(line),
+            ReaderState::Blocked => self.read_blocked(line),
+            ReaderState::InTransaction(_) if is("QUIT") => Ok(LineCommand::Quit),
+            ReaderState::InTransaction(open) => {
                 open.lines += 1;
                 if open.refusal.is_none() {
                     open.refusal = open.add(line).err().map(|error| (open.lines, error));
@@ -69,28 +93,38 @@ impl LineReader {
 
     fn read_outside(&mut self, line: &[u8]) -> Result<LineCommand, Error> {
         let parsed = parse_line(line);
-        let is_unknown = parsed.as_ref().is_err_and(|error| error.code == ErrorCode::UnknownCommand);
-        let follows_unknown = std::mem::replace(&mut self.follows_unknown, is_unknown);
         let is_traced = matches!(parsed, Ok(LineCommand::Traced(_)));
         let (id, refusal) = match parsed {
-            Err(_) if follows_unknown && is_condition(line) => return Err(self.refuse_bare_transaction()),
             Ok(LineCommand::Begin { id }) => (id, None),
             Ok(LineCommand::Traced(command)) => match *command {
                 LineCommand::Begin { id } => (id, None),
                 _ => return Ok(LineCommand::Traced(command)),
             },
             Err(error) if means_to_begin(line) => (None, Some((0, error))),
+            Err(error) => {
+                let Some(fault) = guard_fault(line) else { return Err(error) };
+                self.block_writes();
+                return Err(Error::new(error.code, format!("{fault}, so {BLOCKED}")));
+            }
             other => return other,
         };
-        self.open = Some(Box::new(OpenTransaction { id, refusal, is_traced, ..OpenTransaction::default() }));
+        let open = OpenTransaction { id, refusal, is_traced, ..OpenTransaction::default() };
+        self.state = ReaderState::InTransaction(Box::new(open));
         Ok(LineCommand::Begin { id })
     }
 
-    /// Call this after a condition outside a transaction: no line then runs up to `COMMIT` or `ABORT`. Returns the error of that line.
-    pub fn refuse_bare_transaction(&mut self) -> Error {
-        let refusal = Some((0, bad_arguments("a transaction must begin with the word TXN")));
-        self.open = Some(Box::new(OpenTransaction { refusal, lines: 1, ..OpenTransaction::default() }));
-        bad_arguments("this condition has no TXN before it, so no line runs up to COMMIT or ABORT")
+    fn read_blocked(&mut self, line: &[u8]) -> Result<LineCommand, Error> {
+        let refusal = || bad_arguments(format!("an earlier condition or BEGIN has not taken effect, so {BLOCKED}"));
+        let command = self.read_outside(line)?;
+        if let ReaderState::InTransaction(open) = &mut self.state {
+            open.refusal = Some((0, refusal()));
+        }
+        if command.is_write() { Err(refusal()) } else { Ok(command) }
+    }
+
+    /// Call this for a guard that the reader does not get. No write then runs up to `COMMIT` or `ABORT`.
+    pub fn block_writes(&mut self) {
+        self.state = ReaderState::Blocked;
     }
 
     /// A line was lost. An open transaction must not run without it. Returns the first error of that transaction.
@@ -100,56 +134,41 @@ impl LineReader {
 
     /// Like [`LineReader::discard_line`], for a line that the caller has refused with `error`.
     pub fn refuse_line(&mut self, error: Error) -> Option<&Error> {
-        let open = self.open.as_mut()?;
+        let ReaderState::InTransaction(open) = &mut self.state else { return None };
         open.lines += 1;
         Some(&open.refusal.get_or_insert((open.lines, error)).1)
     }
 
     /// Whether the next line stands alone, and a valid command on it leaves the reader as it is.
     pub fn is_between_commands(&self) -> bool {
-        self.open.is_none() && !self.follows_unknown
+        matches!(self.state, ReaderState::Outside)
     }
 
     pub fn is_in_transaction(&self) -> bool {
-        self.open.is_some()
+        self.transaction().is_some()
+    }
+
+    fn transaction(&self) -> Option<&OpenTransaction> {
+        if let ReaderState::InTransaction(open) = &self.state { Some(open) } else { None }
     }
 
     /// The error of the line that was read last, if that line has spoiled the open transaction.
     pub fn new_refusal(&self) -> Option<&Error> {
-        let open = self.open.as_ref()?;
+        let open = self.transaction()?;
         open.refusal.as_ref().filter(|(line, _)| *line == open.lines).map(|(_, error)| error)
     }
 
     /// No further line follows. Returns the error for an open transaction, and drops the transaction.
     pub fn finish(&mut self) -> Result<(), Error> {
-        let Some(open) = self.open.take() else { return Ok(()) };
+        let ReaderState::InTransaction(open) = take(&mut self.state) else { return Ok(()) };
         open.commit()?;
         Err(bad_arguments("the transaction has no COMMIT; nothing was done; end it with a line COMMIT"))
     }
 
     /// The memory of the open transaction. Its lists may have twice the capacity that they need.
     pub fn held_bytes(&self) -> usize {
-        self.open.as_ref().map_or(0, |open| open.cost_bytes + 2 * open.transaction.parts() * size_of::<Action>())
+        self.transaction().map_or(0, |open| open.cost_bytes + 2 * open.transaction.parts() * size_of::<Action>())
     }
-}
-
-/// Whether a faulty line is a `TXN` with wrong words around it. The lines after it must not run without their conditions.
-fn means_to_begin(line: &[u8]) -> bool {
-    const WITH_KEYS: [&str; 9] = ["PUT", "GET", "STAT", "DELETE", "ADD", "LIST", "SCAN", "COUNT", "WATCH"];
-    let is = |word: &[u8], verb: &str| word.eq_ignore_ascii_case(verb.as_bytes());
-    let words = line.split(|byte| byte.is_ascii_whitespace() || !byte.is_ascii() || b":;{(".contains(byte));
-    let mut words = words.filter(|word| !word.is_empty()).peekable();
-    let may_begin =
-        words.peek().is_some_and(|first| is(first, "TXN") || is(first, "LEASE") || Modifiers::has_word(first));
-    may_begin
-        && words
-            .take_while(|word| !WITH_KEYS.iter().any(|verb| is(word, verb)))
-            .any(|word| is(&word[word.len().saturating_sub(3)..], "TXN"))
-}
-
-fn is_condition(line: &[u8]) -> bool {
-    let mut rest = line.trim_ascii();
-    take_verb(&mut rest).is_some_and(|verb| verb.eq_ignore_ascii_case(b"IF")) && parse_condition(rest).is_ok()
 }
 
 impl OpenTransaction {

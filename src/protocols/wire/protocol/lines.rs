@@ -114,7 +114,7 @@ impl Lines {
         if !matches!(command, Ok(LineCommand::Empty)) {
             self.end_watch();
         }
-        if !has_line_feed && command.as_ref().is_ok_and(is_write) {
+        if !has_line_feed && command.as_ref().is_ok_and(LineCommand::is_write) {
             let message = "the connection ended within this line, so the line may be incomplete; nothing was done: end \
                            each line with LF";
             return Next::Reply(error(Error::new(ErrorCode::BadArguments, message)));
@@ -289,10 +289,6 @@ impl Protocol for Lines {
         }
         rest
     }
-}
-
-fn is_write(command: &LineCommand) -> bool {
-    matches!(command.untraced(), LineCommand::Request { request, .. } if request.is_write())
 }
 
 /// Explains the refusal to a user of a browser or curl, and to a user whose first line looks like HTTP by chance.

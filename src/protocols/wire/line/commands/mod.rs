@@ -106,6 +106,10 @@ impl LineCommand {
     pub fn untraced(&self) -> &LineCommand {
         if let LineCommand::Traced(command) = self { command } else { self }
     }
+
+    pub fn is_write(&self) -> bool {
+        matches!(self.untraced(), LineCommand::Request { request, .. } if request.is_write())
+    }
 }
 
 /// Whether the line looks like a part of an HTTP request. A web page could run commands on a node that listens on
