@@ -1,4 +1,4 @@
-//! Lines with an option in the wrong place, and pasted blocks with an error. Neither may write in silence.
+//! Lines that could be misread: misplaced options, refused guards, other protocols, and pasted blocks with an error. None may write.
 
 use crate::common::commands::{run, succeed, text};
 use crate::common::terminal::Terminal;
@@ -55,17 +55,34 @@ fn a_terminal_sends_no_line_with_a_misplaced_option() {
 }
 
 #[test]
-fn a_script_stores_a_misplaced_option_and_warns_without_its_value() {
+fn a_script_refuses_a_misplaced_option_without_showing_its_value() {
     let cluster = owned_by_ada();
-    for command in ["client", "txn"] {
-        let done = run(&cluster, &[command], format!("GET owner\nPUT owner {command}-secret --if-absent\n"));
-        let warning = text(&done.stderr);
-        assert!(done.status.success() && warning.contains("line 2") && warning.contains("IF ABSENT PUT"), "{done:?}");
-        assert!(!warning.contains("secret"), "{warning}");
-        assert_eq!(all_keys(&cluster), format!("PUT owner {command}-secret --if-absent\n"));
+    let line = "PUT owner secret --if-absent\n";
+    for (command, script) in [
+        ("client", format!("GET owner\n{line}")),
+        ("client", format!("TXN\n{line}PUT other 1\nCOMMIT\n")),
+        ("txn", format!("PUT other 1\n{line}")),
+    ] {
+        let done = run(&cluster, &[command], script);
+        let said = text(&done.stderr);
+        assert!(done.status.code() == Some(1) && said.contains("line 2") && said.contains("IF ABSENT PUT"), "{done:?}");
+        assert!(!said.contains("secret"), "{said}");
+        assert_eq!(all_keys(&cluster), "PUT owner ada\n");
     }
-    let done = run(&cluster, &["client"], "PUT k v TTL 30s\n".repeat(1000));
-    assert_eq!((text(&done.stdout).lines().count(), text(&done.stderr).lines().count()), (1000, 10));
+}
+
+#[test]
+fn exported_words_of_options_are_stored_again() {
+    // An older version has written these lines without quotes.
+    let cluster = Processes::start(1);
+    succeed(&cluster, &["import"], "PUT --ttl 1\nPUT nx a b\nPUT owner bob --if-absent\nPUT session v EX 30\n");
+    let exported = all_keys(&cluster);
+    assert!(exported.contains("PUT owner \"bob --if-absent\"\n"), "{exported}");
+    for command in ["client", "txn"] {
+        let target = Processes::start(1);
+        succeed(&target, &[command], &exported);
+        assert_eq!(all_keys(&target), exported, "{command}");
+    }
 }
 
 #[test]

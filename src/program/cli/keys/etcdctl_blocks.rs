@@ -1,8 +1,10 @@
 //! Notices a transaction in the layout of `etcdctl txn`. There, empty lines separate the comparisons, the operations for success and
-//! those for failure. raftkv ignores empty lines. Released scripts may rely on that, so it only warns.
+//! those for failure. raftkv ignores empty lines, and would run both branches. So `raftkv txn` refuses such a text.
 
-const BLOCKS_WARNING: &str = "warning: unlike in etcdctl txn, an empty line begins no other branch, so all these operations belong \
-    to one branch; write ELSE before the operations for failure, or remove the empty lines";
+use raftkv_api::{Error, ErrorCode};
+
+const SEPARATE_BLOCKS: &str = "nothing was done, because an empty line may be meant to begin another branch, as in etcdctl txn; write \
+    ELSE before the operations for failure, or remove the empty lines";
 
 /// Advice for a line that is a comparison of etcdctl.
 pub fn about_comparison(line: &[u8]) -> Option<&'static str> {
@@ -40,8 +42,9 @@ impl EtcdctlBlocks {
         }
     }
 
-    pub fn warning(&self) -> Option<&'static str> {
-        self.are_separate().then_some(BLOCKS_WARNING)
+    /// Call this after the last line.
+    pub fn check(&self) -> Result<(), Error> {
+        if self.are_separate() { Err(Error::new(ErrorCode::BadArguments, SEPARATE_BLOCKS)) } else { Ok(()) }
     }
 
     /// Whether etcdctl would not run all operations together.

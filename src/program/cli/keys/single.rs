@@ -334,3 +334,16 @@ fn read_value(argument: OsString) -> Result<Bytes, Error> {
     }
     Ok(value.into())
 }
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    #[test]
+    fn no_option_of_put_becomes_a_part_of_the_value_of_a_line() {
+        let program = crate::Arguments::command();
+        for name in program.find_subcommand("put").unwrap().get_arguments().filter_map(clap::Arg::get_long) {
+            assert!(raftkv_wire::check_options(format!("PUT k v --{name}").as_bytes()).is_err(), "{name}");
+        }
+    }
+}

@@ -15,7 +15,6 @@ use crate::arguments::client::ServerArgs;
 use crate::input::lines::{Lines, Next, Wait};
 use crate::input::typed_lines::{Discard, TypedLines};
 use crate::output::{emit, emit_json, print_error};
-use crate::prompt::misplaced::{MisplacedOption, OptionWarnings};
 use raftkv_args::invisible::Invisible;
 
 /// Runs the transaction on standard input: conditions, operations, ELSE, other operations
@@ -70,7 +69,7 @@ fn wrong(message: impl Into<String>) -> Error {
 fn read_input() -> Result<LineCommand, Error> {
     let unreadable = |error: io::Error| wrong(format!("standard input can't be read: {error}"));
     let mut lines = Lines::from_reader(TypedLines::new(io::stdin(), Discard::UntilEnd)).map_err(unreadable)?;
-    let mut text = TransactionText { is_typed: io::stdin().is_terminal(), ..TransactionText::default() };
+    let mut text = TransactionText::default();
     let mut blocks = EtcdctlBlocks::default();
     loop {
         let next = lines.next(Wait::ForLine).map_err(|error| wrong(format!("{error}; nothing was done")))?;
@@ -87,9 +86,7 @@ fn read_input() -> Result<LineCommand, Error> {
             |Error { code, message }| Error::new(code, format!("line {}: {message}; nothing was done", lines.number()));
         taken.map_err(at_line)?;
     }
-    if let Some(warning) = blocks.warning() {
-        print_error(warning);
-    }
+    blocks.check()?;
     text.finish()
 }
 
@@ -99,9 +96,6 @@ struct TransactionText {
     /// The text has no line `TXN`, so its end commits it.
     is_bare: bool,
     ended: Option<LineCommand>,
-    /// The text comes from a terminal.
-    is_typed: bool,
-    warnings: OptionWarnings,
 }
 
 impl TransactionText {
@@ -110,11 +104,7 @@ impl TransactionText {
         if let Some(advice) = etcdctl_blocks::about_comparison(line) {
             return Err(Error::new(ErrorCode::UnknownCommand, advice));
         }
-        if !self.is_typed {
-            self.warnings.check(number, line);
-        } else if let Some(option) = MisplacedOption::find(line) {
-            return Err(option.refusal());
-        }
+        raftkv_wire::check_options(line)?;
         let Some(invisible) = Invisible::in_line(number, line) else { return self.take(line) };
         self.take(line).map_err(|error| invisible.add_to(error))?;
         invisible.warn_once();

@@ -3,9 +3,8 @@
 
 use raftkv_api::Request;
 use raftkv_auth::secrets::token_digest;
-use raftkv_wire::LineCommand;
+use raftkv_wire::{LineCommand, looks_like_option};
 
-use super::misplaced::looks_like_option;
 use raftkv_args::invisible::Invisible;
 
 /// Quotation marks that are ordinary characters in a command: a shell's single quote, and the curly quotes that word
@@ -16,7 +15,8 @@ pub fn hint(line: &str) -> Option<String> {
     if let Some(invisible) = Invisible::in_line(1, line.as_bytes()) {
         return Some(invisible.with_column("the line"));
     }
-    // A line that can't be parsed gets an error, which names the way out.
+    // A refused line gets an error, which names the way out.
+    raftkv_wire::check_options(line.as_bytes()).ok()?;
     let command = raftkv_wire::parse_line(line.as_bytes()).ok()?;
     // No hint may show a part of a login.
     if let LineCommand::Request { request: Request::Login(credentials), .. } = command.untraced() {

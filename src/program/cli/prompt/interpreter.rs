@@ -89,6 +89,11 @@ impl Command {
         if let Some(advice) = about_hexadecimal_id(text).filter(|_| !reader.is_in_transaction()) {
             return Command::Wrong(api::Error::new(ErrorCode::BadArguments, advice));
         }
+        if let Err(error) = raftkv_wire::check_options(line) {
+            // A transaction reports its error at its end.
+            let is_in_transaction = reader.refuse_line(error.clone()).is_some();
+            return if is_in_transaction { Command::Line(LineCommand::Empty) } else { Command::Wrong(error) };
+        }
         match reader.read(line) {
             Ok(LineCommand::Quit) => Command::Leave,
             Ok(command) => Command::Line(command),

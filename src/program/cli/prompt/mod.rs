@@ -4,7 +4,6 @@
 //! |---|---|
 //! | `interpreter` | runs the commands |
 //! | `terminal`, `completion`, `hints` | the prompt on a terminal |
-//! | `misplaced` | finds an option that a line would store as its key or in its value |
 //! | `login` | keeps passwords off the screen and out of the history |
 //! | `script`, `secrets` | input that is not a terminal; its messages |
 
@@ -12,7 +11,6 @@ pub(crate) mod completion;
 pub(crate) mod hints;
 pub(crate) mod interpreter;
 pub(crate) mod login;
-pub(crate) mod misplaced;
 pub(crate) mod script;
 pub(crate) mod secrets;
 pub(crate) mod terminal;
@@ -25,13 +23,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::Args;
 use interpreter::{Command, Flow, PromptInterpreter};
-use misplaced::MisplacedOption;
 use raftkv_api as api;
 use raftkv_api::ReadBy;
 use raftkv_args::addresses::Servers;
 use raftkv_base::counted;
 use raftkv_client::{Client, ClientSettings};
-use raftkv_wire::{LineCommand, LineReader};
+use raftkv_wire::LineReader;
 use script::OnError;
 use terminal::{Ask, Terminal};
 
@@ -227,11 +224,6 @@ fn run_lines(interpreter: &mut PromptInterpreter, block: &str, interrupt: &Atomi
 
 /// Reads a line at a terminal, and prints its hint.
 fn read_typed(line: &str, reader: &mut LineReader) -> Command {
-    if let Some(option) = MisplacedOption::find(line.as_bytes()) {
-        // A transaction reports its error at its end.
-        let is_in_transaction = reader.refuse_line(option.refusal()).is_some();
-        return if is_in_transaction { Command::Line(LineCommand::Empty) } else { Command::Wrong(option.refusal()) };
-    }
     if let Some(hint) = hints::hint(line) {
         print_error(&hint);
     }

@@ -24,7 +24,6 @@ use raftkv_client::{Error, ScriptWriter};
 use raftkv_wire::{LineCommand, LineForm};
 
 use super::interpreter::{Command, Flow, Listing, Printer, PromptInterpreter};
-use super::misplaced::OptionWarnings;
 use super::secrets::{LineContext, masked_message};
 use crate::Exit;
 use crate::input::lines::{Lines, Next, Wait};
@@ -63,7 +62,6 @@ pub fn run(
         writer: ScriptWriter::default(),
         reads_max: READS_MAX,
         refusal: None,
-        warnings: OptionWarnings::default(),
     };
     loop {
         let wait = if script.group.items.is_empty() { Wait::ForLine } else { Wait::No };
@@ -108,7 +106,6 @@ struct Script<'a> {
     reads_max: usize,
     /// The message about the faulty line of the open transaction, and its masked form.
     refusal: Option<(String, String)>,
-    warnings: OptionWarnings,
 }
 
 /// Consecutive lines that are sent together.
@@ -165,7 +162,7 @@ impl Script<'_> {
                 tips::prompt::improve(error, line);
             }
             Command::Wrong(error) => self.mask_refusal(error),
-            _ => self.warnings.check(number, line),
+            _ => {}
         }
         match (invisible, command) {
             (Some(invisible), Command::Wrong(error)) => Command::Wrong(invisible.add_to(error)),

@@ -17,6 +17,7 @@
 //! | `describe.rs` | conditions and transactions as text for people |
 //! | `encoding.rs` | byte-order marks, UTF-16 and line ends, as editors save them |
 //! | `foreign.rs` | commands of other stores that people type out of habit |
+//! | `misplaced.rs` | finds an option that a line would store as its key or in its value |
 //! | `other_protocols.rs` | notices a line of another protocol, which ends the input |
 //! | `simple` | finds the simple requests |
 
@@ -28,6 +29,7 @@ mod front;
 mod guards;
 mod history;
 mod leases;
+mod misplaced;
 mod other_protocols;
 mod ranges;
 mod reader;
@@ -43,6 +45,7 @@ pub use foreign::{Alternative, about_hexadecimal_lease, instead_of};
 pub use front::without_modifiers;
 pub use guards::{guard_fault, is_etcdctl_comparison};
 pub use history::{author_text, utc_date, write_version, write_version_change};
+pub use misplaced::{check_options, looks_like_option};
 pub use other_protocols::check_protocol;
 pub use raftkv_api::quoting::{
     Purpose, Quotes, Word, characters, key_text, sentence, take_word, write_key, write_value,

@@ -12,6 +12,7 @@ use super::foreign::{Alternative, instead_of};
 use super::front::Modifiers;
 use super::history::parse_history;
 use super::leases::parse_lease;
+use super::misplaced::check_options;
 use super::other_protocols::names_host;
 use super::ranges::{parse_extent, parse_listing, parse_watch};
 use super::replies::LineForm;
@@ -122,18 +123,26 @@ pub fn looks_like_http(line: &[u8]) -> bool {
     ends_in_version || names_host(line) || is_preface || line.starts_with(b"POST ")
 }
 
-/// Writes the line that stores `value` under `key`, with its LF. A node accepts it as the first line of a connection, too:
-/// a value that makes the line look like HTTP gets quotes.
+/// Writes the line that stores `value` under `key`, with its LF. Every reader accepts it: a value gets quotes if the line would
+/// look like HTTP, or like a line with a misplaced option. The key gets them too if that is not enough.
 pub fn write_put(key: &[u8], value: &[u8], out: &mut BytesMut) {
     let line = out.len();
+    let is_misread = |out: &BytesMut| looks_like_http(&out[line..]) || check_options(&out[line..]).is_err();
     out.put_slice(b"PUT ");
+    let before_key = out.len();
     write_key(key, out);
     out.put_u8(b' ');
     let after_key = out.len();
     write_value(value, out);
-    if looks_like_http(&out[line..]) {
+    if is_misread(out) {
         out.truncate(after_key);
         write_quoted(value, Purpose::Prose, out);
+        if is_misread(out) {
+            out.truncate(before_key);
+            write_quoted(key, Purpose::Name, out);
+            out.put_u8(b' ');
+            write_quoted(value, Purpose::Prose, out);
+        }
     }
     out.put_u8(b'\n');
 }

@@ -190,6 +190,8 @@ fn the_line_of_a_put_stores_the_same_bytes_even_as_the_first_line() {
         ("a", "HTTP/1.1", "PUT a \"HTTP/1.1\"\n"),
         ("a", "GET / HTTP/1.0", "PUT a \"GET / HTTP/1.0\"\n"),
         ("Host:", "POST x", "PUT Host: POST x\n"),
+        ("a", "bob --if-absent", "PUT a \"bob --if-absent\"\n"),
+        ("--a", "1", "PUT \"--a\" \"1\"\n"),
     ] {
         assert_eq!(line(key.as_bytes(), value.as_bytes()), expected.as_bytes());
     }
@@ -202,6 +204,25 @@ fn the_line_of_a_put_stores_the_same_bytes_even_as_the_first_line() {
         let Some((b'\n', line)) = line.split_last() else { panic!("seed {seed}: no line end") };
         assert!(line.starts_with(b"PUT ") && !line.contains(&b'\n') && !line.ends_with(b"\r"), "seed {seed}");
         assert!(!looks_like_http(line), "seed {seed}");
+        assert_eq!(parse_line(line), Ok(by_leader(Request::Write(Operation::Put { key, value }))), "seed {seed}");
+    }
+}
+
+#[test]
+fn the_line_of_a_put_has_no_misplaced_option() {
+    const WORDS: [&str; 12] =
+        ["k", "nx", "ttl", "30s", "if", "absent", "value", "ifeq", "--ttl", "-e", "\"", "\u{2014}json"];
+    for seed in 0..20_000 {
+        let random = &mut Random::new(seed);
+        let mut words = |count_max| {
+            let count = 1 + random.below(count_max);
+            Bytes::from(Vec::from_iter((0..count).map(|_| WORDS[random.below(WORDS.len() as u64) as usize])).join(" "))
+        };
+        let (key, value) = (words(2), words(5));
+        let mut line = BytesMut::new();
+        write_put(&key, &value, &mut line);
+        let line = line.trim_suffix(b"\n");
+        assert_eq!(check_options(line), Ok(()), "seed {seed}");
         assert_eq!(parse_line(line), Ok(by_leader(Request::Write(Operation::Put { key, value }))), "seed {seed}");
     }
 }

@@ -3,19 +3,19 @@
 //! The words that change a command stand before its verb, and a value is the rest of its line. People also write these words where
 //! a shell or Redis takes them. Such a line is valid, and its write would run without the condition or the TTL.
 //!
-//! A terminal refuses the line. A script keeps its released meaning, and gets a warning. No message repeats a key or a value,
-//! because the messages of scripts end up in logs.
+//! `raftkv client` and `raftkv txn` refuse the line, so `write_put` puts such words in quotes. A node and an import store them, because
+//! the exports of older versions lack these quotes. No message repeats a key or a value, because the messages of scripts end up in logs.
 
 use std::sync::LazyLock;
 
-use raftkv_api::{Error, ErrorCode};
+use raftkv_api::Error;
+use raftkv_api::quoting::{bad_arguments, take_word};
 use raftkv_base::parse_time;
-use raftkv_wire::{parse_line, take_word, without_mark, without_modifiers};
 
-use crate::output::print_error;
+use super::commands::parse_line;
+use super::encoding::without_mark;
+use super::front::without_modifiers;
 
-/// A script gets no more warnings, because each line of a large export may have such a value.
-const WARNINGS_MAX: usize = 10;
 /// All options of a line have fewer words together.
 const OPTION_WORDS_MAX: usize = 16;
 /// Word processors replace hyphens by these characters.
@@ -56,8 +56,13 @@ const SHELL_OPTIONS: &[(&str, Option<&str>)] = &[
     ("server certs user password-file token-file timeout-ms json prev-kv ignore-value ignore-lease", None),
 ];
 
+/// Refuses a line that would take an option as its key, or store an option in its value.
+pub fn check_options(line: &[u8]) -> Result<(), Error> {
+    MisplacedOption::find(line).map_or(Ok(()), |option| Err(option.refusal()))
+}
+
 #[derive(Debug, PartialEq, Eq)]
-pub struct MisplacedOption {
+struct MisplacedOption {
     verb: &'static str,
     place: Place,
     replacements: Vec<Replacement>,
@@ -70,7 +75,7 @@ enum Place {
 }
 
 impl MisplacedOption {
-    pub fn find(line: &[u8]) -> Option<MisplacedOption> {
+    fn find(line: &[u8]) -> Option<MisplacedOption> {
         // The lines of a transaction may be indented with tabs.
         let mut rest = without_modifiers(without_mark(line).trim_ascii_start())?;
         if !may_have_option(rest) {
@@ -98,21 +103,12 @@ impl MisplacedOption {
         found(Place::Value, options_in_value(rest, &key_text)?)
     }
 
-    /// The error at a terminal.
-    pub fn refusal(&self) -> Error {
+    fn refusal(&self) -> Error {
         let effect = match self.place {
             Place::Key => "an option would become the key",
             Place::Value => "an option would become a part of the value",
         };
-        Error::new(ErrorCode::BadArguments, format!("the line was not sent, because {effect}; {}", self.advice()))
-    }
-
-    fn warning(&self) -> String {
-        let effect = match self.place {
-            Place::Key => "the key looks like an option, but is taken as text",
-            Place::Value => "a part of the value looks like an option, but is stored as text",
-        };
-        format!("{effect}; {}", self.advice())
+        bad_arguments(format!("the line was not sent, because {effect}; {}", self.advice()))
     }
 
     fn advice(&self) -> String {
@@ -129,24 +125,6 @@ impl MisplacedOption {
                  backslash"
             ),
         }
-    }
-}
-
-/// The warnings of one script.
-#[derive(Default)]
-pub struct OptionWarnings {
-    count: usize,
-}
-
-impl OptionWarnings {
-    pub fn check(&mut self, number: u64, line: &[u8]) {
-        if self.count == WARNINGS_MAX {
-            return;
-        }
-        let Some(option) = MisplacedOption::find(line) else { return };
-        self.count += 1;
-        let more = if self.count == WARNINGS_MAX { "; later lines get no such warning" } else { "" };
-        print_error(&format!("warning: line {number}: {}{more}", option.warning()));
     }
 }
 
@@ -293,7 +271,7 @@ mod tests {
     use super::*;
 
     fn refusal(line: &str) -> Option<String> {
-        MisplacedOption::find(line.as_bytes()).map(|option| option.refusal().message)
+        check_options(line.as_bytes()).err().map(|error| error.message)
     }
 
     #[test]
@@ -380,15 +358,6 @@ mod tests {
             "GET \"--raw\"",
         ] {
             assert_eq!(refusal(line), None, "{line}");
-        }
-    }
-
-    #[test]
-    fn each_option_of_the_command_put_is_known() {
-        use clap::CommandFactory;
-        let program = crate::Arguments::command();
-        for name in program.find_subcommand("put").unwrap().get_arguments().filter_map(clap::Arg::get_long) {
-            assert!(refusal(&format!("PUT k v --{name}")).is_some(), "{name}");
         }
     }
 }
