@@ -38,15 +38,26 @@ impl Client {
     /// `limit` keys. A `limit` of 0 asks for all keys. The call then fails with `result_too_large` if the keys don't
     /// fit into one answer.
     pub fn list(&mut self, prefix: impl IntoBytes, after: Option<Bytes>, limit: usize) -> Result<Page, Error> {
-        let request = Request::List { prefix: prefix.into_bytes(), after, limit, revision: None };
+        self.list_at(prefix.into_bytes(), after, limit, None)
+    }
+
+    pub(super) fn list_at(
+        &mut self,
+        prefix: Bytes,
+        after: Option<Bytes>,
+        limit: usize,
+        revision: Option<Revision>,
+    ) -> Result<Page, Error> {
+        let request = Request::List { prefix, after, limit, revision };
         match self.call(&request)? {
             Outcome::Keys { revision, keys, more } => Ok(Page { revision, keys, more }),
             other => Err(self.on_mismatched_answer(&request, &other)),
         }
     }
 
-    /// Lists up to `limit` keys, page by page; `None` means all keys. Each page is atomic at its own revision. The
-    /// whole listing is not atomic.
+    /// Lists up to `limit` keys, page by page; `None` means all keys. The pages together show the keys of one
+    /// revision, which the last page names. If a listing takes longer than the history reaches back, it may end with the
+    /// error `revision_compacted`.
     pub fn list_all(&mut self, prefix: impl IntoBytes, after: Option<Bytes>, limit: Option<usize>) -> Pages<'_> {
         Pages::new(self, prefix.into_bytes(), after, limit)
     }

@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use clap::Args;
 use raftkv_api::{Order, Outcome, PagedScan, ScanContent};
 use raftkv_base::Revision;
-use raftkv_client::{Error, Page};
+use raftkv_client::{Error, Page, Pages};
 use raftkv_wire::Selection;
 
 use super::single::{bytes, failed, format};
@@ -15,6 +15,9 @@ use crate::arguments::client::{PrefixFlag, ReadArgs, ServerArgs};
 use crate::arguments::pasted::warn_about_pattern;
 use crate::output::{Format, emit_part, placeholder, print_error, results};
 use crate::{Exit, output};
+
+/// Most pages that wait for the output. They hold about four million keys.
+const PAGES_AHEAD_MAX: usize = 4096;
 
 /// Prints keys in order, each on its own line. Without keys, it prints (empty) to a terminal, and nothing into a pipe
 #[derive(Args, Debug)]
@@ -98,14 +101,23 @@ pub fn run(args: ListArgs) -> Exit {
     let prefix = selection.prefix.clone();
     args.trace.run(args.server.reader(args.read), printer.format, |client| {
         let printed = if selection.is_plain(content, revision) {
-            let outcome = |Page { revision, keys, more }| Outcome::Keys { revision, keys, more };
-            let mut pages = client.list_all(selection.prefix, selection.after, selection.limit);
-            pages.try_for_each(|page| printer.print(page.map(outcome)))
+            print_keys(client.list_all(selection.prefix, selection.after, selection.limit), &mut printer)
         } else {
             let scan = PagedScan { scan: selection.scan(content), revision };
             results::print_scan(client, scan, |page| printer.print(page))
         };
         printed.break_value().unwrap_or_else(|| printer.finish(content, &prefix))
+    })
+}
+
+/// Reads ahead of the output. Otherwise the history could drop the listing's revision while a slow reader, such as `xargs`,
+/// works on the first keys.
+fn print_keys(mut pages: Pages<'_>, printer: &mut PagePrinter) -> ControlFlow<Exit> {
+    let (to_printer, read_pages) = crossbeam_channel::bounded(PAGES_AHEAD_MAX);
+    std::thread::scope(|scope| {
+        scope.spawn(move || pages.try_for_each(|page| to_printer.send(page).ok()));
+        let outcome = |Page { revision, keys, more }| Outcome::Keys { revision, keys, more };
+        read_pages.into_iter().try_for_each(|page| printer.print(page.map(outcome)))
     })
 }
 

@@ -281,7 +281,7 @@ impl PromptInterpreter {
             }
             LineCommand::Scan { scan, read_by } => self.reading_by(read_by, |interpreter| interpreter.scan(scan, out)),
             LineCommand::ListAll { prefix, after, limit, read_by } => {
-                self.reading_by(read_by, |interpreter| interpreter.list(prefix, after, limit, Listing::Whole, out))
+                self.reading_by(read_by, |interpreter| interpreter.list(prefix, after, limit, out))
             }
         }
     }
@@ -396,10 +396,9 @@ impl PromptInterpreter {
         prefix: Bytes,
         after: Option<Bytes>,
         limit: Option<usize>,
-        listing: Listing,
         out: &mut dyn Write,
     ) -> io::Result<()> {
-        let mut first = listing == Listing::Whole;
+        let mut first = true;
         for page in self.client.list_all(prefix, after, limit) {
             match page {
                 Ok(Page { keys, .. }) if keys.is_empty() && !first => {}
@@ -426,14 +425,6 @@ impl PromptInterpreter {
             self.leader = now;
         }
     }
-}
-
-/// Which pages of a listing to print.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Listing {
-    Whole,
-    /// The first page is printed already. An empty page then prints nothing.
-    Rest,
 }
 
 #[cfg(test)]

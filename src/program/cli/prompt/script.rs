@@ -23,7 +23,7 @@ use raftkv_base::limits::{PAGE_KEYS_DEFAULT, WRITES_MAX};
 use raftkv_client::{Error, ScriptWriter};
 use raftkv_wire::{LineCommand, LineForm};
 
-use super::interpreter::{Command, Flow, Listing, Printer, PromptInterpreter};
+use super::interpreter::{Command, Flow, Printer, PromptInterpreter};
 use super::secrets::{LineContext, masked_message};
 use crate::Exit;
 use crate::input::lines::{Lines, Next, Wait};
@@ -293,8 +293,8 @@ impl Script<'_> {
             }
             self.reads_max = if count.max(1) == reads.len() { (self.reads_max * 2).min(READS_MAX) } else { 1 };
             match taken? {
-                Some(RemainingPages::List { prefix, after, left }) => {
-                    self.interpreter.list(prefix, Some(after), left, Listing::Rest, self.out)?;
+                Some(RemainingPages::List { prefix, after, limit }) => {
+                    self.interpreter.list(prefix, after, limit, self.out)?
                 }
                 Some(RemainingPages::Scan(scan)) => self.interpreter.scan(scan, self.out)?,
                 None => {}
@@ -309,8 +309,8 @@ fn operation_of(write: &Request) -> Option<&Operation> {
 
 /// The part of a read that its first page leaves open.
 enum RemainingPages {
-    /// The later pages.
-    List { prefix: Bytes, after: Bytes, left: Option<usize> },
+    /// All pages, because they must show one revision.
+    List { prefix: Bytes, after: Option<Bytes>, limit: Option<usize> },
     /// All pages, because the later pages decide how the first one is printed.
     Scan(PagedScan),
 }
@@ -369,8 +369,8 @@ impl Group {
         self.answer_wrong(printer, out)?;
         let rest = answer.as_ref().ok().zip(self.items.front()).and_then(|(page, item)| item.rest_after(page));
         match rest {
-            Some(RemainingPages::Scan(_)) => printer.line = self.items.pop_front().map(|item| item.line),
-            _ => self.answer(answer, printer, out)?,
+            Some(_) => printer.line = self.items.pop_front().map(|item| item.line),
+            None => self.answer(answer, printer, out)?,
         }
         Ok(rest)
     }
@@ -384,10 +384,10 @@ impl Item {
     /// The rest of this read after its first `page`.
     fn rest_after(&self, page: &Outcome) -> Option<RemainingPages> {
         match (&self.asked, page) {
-            (PendingLine::List { prefix, limit, .. }, Outcome::Keys { keys, more: true, .. }) => {
-                let left = limit.map(|limit| limit.saturating_sub(keys.len()));
-                let after = keys.last().filter(|_| left != Some(0))?.clone();
-                Some(RemainingPages::List { prefix: prefix.clone(), after, left })
+            (PendingLine::List { prefix, after, limit }, Outcome::Keys { keys, more: true, .. })
+                if Some(keys.len()) != *limit =>
+            {
+                Some(RemainingPages::List { prefix: prefix.clone(), after: after.clone(), limit: *limit })
             }
             (PendingLine::Scan(scan), Outcome::Scanned { revision, page }) => {
                 scan.rest(*revision, page).map(|_| RemainingPages::Scan(scan.clone()))

@@ -134,7 +134,8 @@ impl Lines {
                 Next::Request { request, if_not_leading, length: ReplyLength::Whole }
             }
             Ok(LineCommand::ListAll { prefix, after, limit, read_by }) => {
-                self.begin_listing(PagedReply { rest: ListingCursor::Keys { prefix, after, left: limit }, read_by })
+                let rest = ListingCursor::Keys { prefix, after, left: limit, revision: None };
+                self.begin_listing(PagedReply { rest, read_by })
             }
             Ok(LineCommand::Scan { scan, read_by }) => {
                 self.begin_listing(PagedReply { rest: ListingCursor::Scan { scan, counted: 0 }, read_by })

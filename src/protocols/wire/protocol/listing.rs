@@ -2,7 +2,10 @@
 
 use bytes::{Bytes, BytesMut};
 use raftkv_api::past::PagedVersions;
-use raftkv_api::{Error, IfNotLeading, Outcome, PagedScan, ReadBy, Reply, Request, ScanContent};
+use raftkv_api::{Error, ErrorCode, IfNotLeading, Outcome, PagedScan, ReadBy, Reply, Request, ScanContent};
+use raftkv_base::Revision;
+
+use crate::Selection;
 
 #[derive(Debug)]
 pub struct PagedReply {
@@ -13,9 +16,9 @@ pub struct PagedReply {
 /// The keys that a listing has not reached yet.
 #[derive(Debug)]
 pub enum ListingCursor {
-    /// A plain `LIST`. Each page is atomic, but the whole listing is not. `left` is the number of keys that the client
-    /// still wants.
-    Keys { prefix: Bytes, after: Option<Bytes>, left: Option<usize> },
+    /// A plain `LIST`. `left` is the number of keys that the client still wants. The later pages ask for the `revision`
+    /// of the first page.
+    Keys { prefix: Bytes, after: Option<Bytes>, left: Option<usize>, revision: Option<Revision> },
     /// `SCAN` or `COUNT`. All pages are read at one revision. `counted` is the number of keys in the earlier pages.
     Scan { scan: PagedScan, counted: u64 },
     /// `HISTORY`.
@@ -34,9 +37,9 @@ impl PagedReply {
 
     pub fn next_page(&self, page_keys: usize) -> (Request, IfNotLeading) {
         let request = match &self.rest {
-            ListingCursor::Keys { prefix, after, left } => {
+            ListingCursor::Keys { prefix, after, left, revision } => {
                 let limit = left.map_or(page_keys, |left| left.min(page_keys));
-                Request::List { prefix: prefix.clone(), after: after.clone(), limit, revision: None }
+                Request::List { prefix: prefix.clone(), after: after.clone(), limit, revision: *revision }
             }
             ListingCursor::Scan { scan, .. } => scan.request(),
             ListingCursor::Versions(versions) => versions.request(),
@@ -49,6 +52,10 @@ impl PagedReply {
     pub fn write_page(&mut self, reply: &Reply, out: &mut BytesMut) -> bool {
         if let (ListingCursor::Versions(versions), Ok(outcome)) = (&mut self.rest, &reply.result) {
             return write_versions(versions, outcome, out);
+        }
+        if let Some(scan) = self.rest_as_scan(reply) {
+            self.rest = ListingCursor::Scan { scan, counted: 0 };
+            return true;
         }
         let has_more = self.advance(reply);
         match &self.rest {
@@ -68,10 +75,23 @@ impl PagedReply {
         has_more
     }
 
+    /// A node refuses a page of a `LIST` if thousands of the next keys were absent at its revision. Only a scan can pass
+    /// these keys in several requests.
+    fn rest_as_scan(&self, reply: &Reply) -> Option<PagedScan> {
+        let ListingCursor::Keys { prefix, after, left, revision: revision @ Some(_) } = &self.rest else { return None };
+        reply.result.as_ref().err().filter(|error| error.code == ErrorCode::ResultTooLarge)?;
+        let rest = Selection { prefix: prefix.clone(), after: after.clone(), limit: *left, ..Selection::default() };
+        Some(PagedScan { scan: rest.scan(ScanContent::Keys), revision: *revision })
+    }
+
     /// Moves past the page in `reply`. Returns whether keys are left.
     fn advance(&mut self, reply: &Reply) -> bool {
         match (&mut self.rest, &reply.result) {
-            (ListingCursor::Keys { after, left, .. }, Ok(Outcome::Keys { keys, more, .. })) => {
+            (
+                ListingCursor::Keys { after, left, revision, .. },
+                Ok(Outcome::Keys { revision: read_at, keys, more }),
+            ) => {
+                *revision = Some(*read_at);
                 *after = keys.last().cloned();
                 *left = left.map(|left| left.saturating_sub(keys.len()));
                 *more && after.is_some() && *left != Some(0)

@@ -84,7 +84,7 @@ fn read_pipelined(client: &mut Client) {
     assert_eq!(count + unanswered.len(), reads.len(), "the library counts the answers");
 }
 
-/// Each page of a listing has its own revision, and all pages of a scan share one.
+/// Each page of a listing fits the revision that it names, and all pages of a scan share one revision.
 fn read_pages(client: &mut Client) -> Result<(), Error> {
     let prefix = Bytes::from(if draw_below(2) == 0 { BULK_PREFIX } else { "t" });
     let (mut after, mut has_more) = (None, true);
