@@ -36,3 +36,9 @@ pub fn succeed(cluster: &Processes, arguments: &[&str], input: impl AsRef<[u8]>)
 pub fn text(bytes: &[u8]) -> &str {
     str::from_utf8(bytes).expect("it is text")
 }
+
+/// The lines of an export without the white space that marks its start and its end.
+pub fn without_marks(export: impl AsRef<[u8]>) -> String {
+    let lines = text(export.as_ref()).lines().filter(|line| !line.trim().is_empty());
+    lines.map(|line| format!("{}\n", if line.starts_with('{') { line.trim_end() } else { line })).collect()
+}

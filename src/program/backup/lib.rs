@@ -41,6 +41,6 @@ pub use error::{BackupError, ReadError};
 pub use etcd::{EtcdImage, EtcdOutput, ImageContent, Workspace, check_etcd_snapshot, convert_etcd};
 pub use file::{BackupFile, BackupInput, FromEtcd};
 pub use host::{Cancellation, ProgressReporter, ReadObserver, ServiceHost, ServiceSetup};
-pub use image::{ImageReader, ImageSource, RestoreError, Restored, Restoring};
+pub use image::{ImagePart, ImageReader, ImageSource, RestoreError, Restored, Restoring};
 pub use names::backups_in;
 pub use service::PeriodicService;

@@ -16,7 +16,7 @@ use raftkv::base::{Operation, Random};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 
 use crate::common;
-use crate::common::commands::{command, finish, run, succeed, text};
+use crate::common::commands::{command, finish, run, succeed, text, without_marks};
 use crate::common::terminal::Terminal;
 use crate::common::{Processes, RAFTKV, WAIT_MAX, eventually, repeat_until, signal};
 
@@ -92,7 +92,7 @@ fn send_lines(address: &str, lines: &[u8]) {
     std::thread::scope(|scope| {
         scope.spawn(move || stream.write_all(&[lines, b"QUIT\n"].concat()).expect("the node reads all lines"));
         let answers: Vec<String> = answers.lines().map(Result::unwrap).collect();
-        let count = lines.iter().filter(|byte| **byte == b'\n').count();
+        let count = without_marks(lines).lines().count();
         assert!(answers.iter().all(|answer| answer == "OK") && answers.len() == count, "{answers:?}");
     });
 }
@@ -106,8 +106,8 @@ fn all_bytes_survive_on_each_way_into_another_cluster() {
     let lines = succeed(&source, &["export"], "");
     let json = succeed(&source, &["export", "--json"], "");
     for exported in [&lines, &json] {
-        assert_eq!(text(exported).lines().count(), all.len());
-        assert!(text(exported).chars().all(|character| character == '\n' || !character.is_control()));
+        assert_eq!(without_marks(exported).lines().count(), all.len());
+        assert!(without_marks(exported).chars().all(|character| character == '\n' || !character.is_control()));
     }
     let written = format!("{} keys written\n", all.len());
     let check = |way: &str| {
@@ -155,7 +155,7 @@ fn an_export_shows_one_moment() {
         for _ in 0..10 {
             let lines = succeed(&cluster, &["export", "pair/"], "");
             let values: Vec<u32> =
-                text(&lines).lines().map(|line| line.rsplit(' ').next().unwrap().parse().unwrap()).collect();
+                without_marks(&lines).lines().map(|line| line.rsplit(' ').next().unwrap().parse().unwrap()).collect();
             assert!(values.len() == 2 && values[0] == values[1] && values[0] >= before, "{values:?} after {before}");
             before = values[0];
         }
@@ -174,7 +174,7 @@ fn a_file_is_complete_or_absent_and_replaces_no_other() {
     let name = path.to_str().unwrap();
     let said = succeed(&cluster, &["export", "users/", "--output", name], "");
     assert!(text(&said).starts_with(&format!("{name}: 1 key as of revision {revision}, ")), "{}", text(&said));
-    assert_eq!(std::fs::read(&path).unwrap(), b"PUT users/ada Ada\n");
+    assert_eq!(without_marks(std::fs::read(&path).unwrap()), "PUT users/ada Ada\n");
     assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
 
     let refused = run(&cluster, &["export", "--output", name], "");
@@ -209,7 +209,7 @@ fn one_export_can_follow_the_other() {
     let cluster = Processes::start(1);
     cluster.client().put("a", "1").unwrap();
     for _ in 0..2 * IMAGES_MAX {
-        assert_eq!(succeed(&cluster, &["export", "--timeout-ms", "5000"], ""), b"PUT a 1\n");
+        assert_eq!(without_marks(succeed(&cluster, &["export", "--timeout-ms", "5000"], "")), "PUT a 1\n");
     }
 }
 
@@ -282,7 +282,7 @@ fn an_import_reads_files_as_editors_and_other_systems_save_them() {
         b"PUT a 1\nPUT b two words\n".to_vec(),
         b"\xef\xbb\xbfput a 1\r\n\r\nput b \"two words\"".to_vec(),
         utf_16("\u{feff}PUT a 1\r\nPUT b two words\r\n"),
-        b"{\"key\":\"a\",\"value\":1,\"ttl\":-1}\n{\"value\":\"two words\",\"key\":\"b\"}\n".to_vec(),
+        b"{\"key\":\"a\",\"value\":1,\"ttl_ms\":null}\n{\"value\":\"two words\",\"key\":\"b\"}\n".to_vec(),
         utf_16("\u{feff}{\"key\":\"a\",\"value\":\"1\"}\r\n{\"key\":\"b\",\"value\":\"two words\"}"),
         b"PUT b 1\nPUT a 1\n{\"key\":{\"base64\":\"Yg==\"},\"value\":{\"hex\":\"74776f20776f726473\"}}\n".to_vec(),
     ] {
@@ -369,7 +369,7 @@ fn an_import_goes_on_after_the_death_of_the_leader() {
         output = run(&cluster, &["import", path, "--json", "--skip", &said["skip"].to_string()], "");
     }
     common::report(&format!("a leader killed during an import: {interruptions} interruptions"));
-    assert!(text(&succeed(&cluster, &["export"], "")) == lines, "a key is missing or has another value");
+    assert!(without_marks(succeed(&cluster, &["export"], "")) == lines, "a key is missing or has another value");
 }
 
 /// The signal is SIGTERM, because a shell without job control starts its background processes with SIGINT ignored.

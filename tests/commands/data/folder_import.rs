@@ -29,7 +29,6 @@ fn an_import_writes_only_the_differences_at_one_revision() {
     site.expect(&format!("{IMPORT} --delete --yes --json"), 0, r#"{"keys":3,"revision":4}"#);
     assert_eq!(site.succeed("raftkv watch --from 4 --limit 1"), "4 PUT c/a 3\n4 PUT c/link 2\n4 DELETE c/old\n");
     site.expect(IMPORT, 0, "Nothing has changed.");
-    site.expect(&format!("raftkv put --ttl 1h c/a 3; {IMPORT} --yes; echo EXPIRY c/a | raftkv client"), 0, "(nil)");
 }
 
 #[test]
@@ -94,7 +93,7 @@ fn a_doubtful_folder_or_prefix_changes_nothing() {
     }
     site.expect("raftkv import files --prefix c --delete --yes", 2, "as in c/");
     site.expect("echo PUT c/a 9 | raftkv import --dry-run", 2, "FILE");
-    assert_eq!(site.succeed("raftkv export"), "PUT c/a 1\nPUT c/sub/b 2\n");
+    assert_eq!(site.succeed("raftkv export").trim(), "PUT c/a 1\nPUT c/sub/b 2");
 }
 
 #[test]

@@ -1,7 +1,8 @@
 //! `raftkv import` with the exports of other systems, and with cut exports.
 
 use crate::common::Processes;
-use crate::common::commands::{run, succeed, text};
+use crate::common::commands::{run, succeed, text, without_marks};
+use crate::common::site::Site;
 
 #[test]
 fn the_exports_of_consul_and_etcd_store_their_values() {
@@ -10,7 +11,10 @@ fn the_exports_of_consul_and_etcd_store_their_values() {
     let etcd = r#"{"header":{"revision":2},"kvs":[{"key":"Ymlu","mod_revision":2,"value":"AP8="}],"count":1}"#;
     succeed(&cluster, &["import", "--prefix", "consul/"], consul);
     succeed(&cluster, &["import", "--prefix", "etcd/"], etcd);
-    assert_eq!(text(&succeed(&cluster, &["export"], "")), "PUT consul/port 8080\nPUT etcd/bin \"\\x00\\xff\"\n");
+    assert_eq!(
+        without_marks(succeed(&cluster, &["export"], "")),
+        "PUT consul/port 8080\nPUT etcd/bin \"\\x00\\xff\"\n"
+    );
 
     let cut = run(&cluster, &["import", "--json"], consul.trim_end_matches("]\n"));
     let said: serde_json::Value = serde_json::from_slice(&cut.stdout).unwrap();
@@ -21,17 +25,33 @@ fn the_exports_of_consul_and_etcd_store_their_values() {
 fn a_cut_value_replaces_no_whole_one_and_is_stored_only_with_a_warning() {
     let cluster = Processes::start(1);
     cluster.client().put("price", "123456").unwrap();
-    let whole = succeed(&cluster, &["export"], "");
+    // An older or a filtered export has no marks.
+    let whole = b"PUT price 123456\n";
     let (cut, path) = (&whole[..whole.len() - 4], cluster.directory.path().join("cut"));
     std::fs::write(&path, [b"PUT a 1\n", cut].concat()).unwrap();
     for refused in [run(&cluster, &["import"], cut), run(&cluster, &["import", path.to_str().unwrap()], "")] {
         let said = text(&refused.stderr);
         assert!(refused.status.code() == Some(1) && said.contains("probably cut"), "{said}");
     }
-    assert_eq!(succeed(&cluster, &["export"], ""), whole);
+    assert_eq!(without_marks(succeed(&cluster, &["export"], "")), text(whole));
 
     for command in [&["import", "--prefix", "new/"][..], &["client"]] {
         let warned = run(&cluster, command, cut);
         assert!(warned.status.success() && text(&warned.stderr).contains("line 1 has no line end"), "{command:?}");
     }
+}
+
+#[test]
+fn an_export_without_its_last_lines_is_refused_and_a_filtered_one_is_stored() {
+    let site = Site::prepare(1).start(&[]);
+    site.succeed("seq -f 'PUT k/%g v' 5 | raftkv import");
+    for format in ["", "--json"] {
+        site.succeed(&format!("raftkv export k/ {format} | head -3 > cut"));
+        site.expect("raftkv import cut --prefix file/", 1, "lacks its end");
+        site.expect("cat cut | raftkv import --prefix pipe/", 1, "lacks its end");
+    }
+    assert_eq!(site.succeed("raftkv list --count file/"), "0\n");
+    site.expect("raftkv export k/ | grep k/1 | raftkv import", 0, "1 key written");
+    site.expect("raftkv export k/1 --json | raftkv import", 0, "1 key written");
+    assert_eq!(site.succeed("raftkv export k/ | raftkv client"), "OK\n".repeat(5));
 }

@@ -7,6 +7,7 @@ mod folder_export;
 mod folder_import;
 mod import;
 mod inspect;
+mod lifetimes;
 mod listings;
 mod ownership;
 mod recover;

@@ -268,7 +268,7 @@ fn a_revert_from_a_backup_needs_no_history_beside_other_writes() {
 fn a_backup_gives_the_old_state_and_only_its_own_cluster_gets_its_lifetimes() {
     let (cluster, other) = (Processes::start(1), Processes::start(1));
     write(&cluster, "PUT p/a old\nPUT p/c old\nTTL 1h PUT p/timed old\nPUT p/same old\nPUT q old\n");
-    let before = expect(&cluster, "export p/", 0);
+    let before = expect(&cluster, "list --values p/", 0);
     std::fs::write(cluster.directory.path().join("key"), "0123456789abcdef".repeat(4)).unwrap();
     expect(&cluster, "backup old.backup --key-file key", 0);
     write(&cluster, "DELETE p/a\nPUT p/b new\nPUT p/c new\nDELETE p/timed\nDELETE q\n");
@@ -280,7 +280,7 @@ fn a_backup_gives_the_old_state_and_only_its_own_cluster_gets_its_lifetimes() {
     );
     assert_has(&expect(&cluster, &format!("revert {from} --to 3"), 1), &["only one moment"]);
     assert_has(&expect(&cluster, &format!("revert {from} --yes"), 0), &["Reverted 4 keys"]);
-    assert_eq!(expect(&cluster, "export", 0), before);
+    assert_eq!(expect(&cluster, "list --values", 0), before);
     assert!(cluster.client().key_time_left("p/timed").unwrap().is_some());
 
     for file in ["key", "old.backup"] {

@@ -1,6 +1,6 @@
 //! Lines that could be misread: misplaced options, refused guards, other protocols, and pasted blocks with an error. None may write.
 
-use crate::common::commands::{run, succeed, text};
+use crate::common::commands::{run, succeed, text, without_marks};
 use crate::common::terminal::Terminal;
 use crate::common::{Processes, RAFTKV, require, temporary_directory};
 
@@ -14,7 +14,7 @@ fn owned_by_ada() -> Processes {
 }
 
 fn all_keys(cluster: &Processes) -> String {
-    text(&succeed(cluster, &["export"], "")).to_string()
+    without_marks(succeed(cluster, &["export"], ""))
 }
 
 fn pasted(block: &str) -> String {

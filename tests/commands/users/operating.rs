@@ -163,7 +163,7 @@ fn a_user_with_the_lowest_rate_gets_its_status_its_export_and_its_backup() {
     root.succeed("user set shop --rate 1");
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            assert_eq!(shop.succeed("export"), "PUT a 1\n");
+            assert_eq!(shop.succeed("export").trim(), "PUT a 1");
             assert!(shop.succeed("status").contains("leader"));
         });
         let nightly = Shell::for_user(&cluster, "nightly");

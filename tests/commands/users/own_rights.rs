@@ -17,7 +17,7 @@ fn a_home_confines_exports_and_backups_in_each_mode() {
     shop.succeed("put cart 1");
     for mode in ["auth enable --trial", "auth disable"] {
         root.succeed(mode);
-        assert_eq!(shop.succeed("export"), "PUT cart 1\n");
+        assert_eq!(shop.succeed("export").trim(), "PUT cart 1");
         shop.fail(&format!("backup {}", path(&cluster, "refused")), 1, "without a home");
     }
 }

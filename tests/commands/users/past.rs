@@ -31,5 +31,5 @@ fn the_history_names_users_and_a_revert_stays_within_a_home_and_its_rights() {
     root.succeed("delete shop/cart");
     root.succeed("delete cart");
     shop.succeed(&format!("revert  --to 2 --yes --plan {plan}"));
-    assert_eq!(root.succeed("export"), "PUT shop/cart full\n");
+    assert_eq!(root.succeed("export").trim(), "PUT shop/cart full");
 }

@@ -38,7 +38,7 @@ fn the_manual_takes_a_cluster_from_open_to_protected() {
     shop.succeed("put a 1");
     shop.succeed("put b 2");
     shop.fail("put c 3", 1, "quota_exceeded");
-    assert_eq!(shop.succeed("export"), "PUT a 1\nPUT b 2\n");
+    assert_eq!(shop.succeed("export").trim(), "PUT a 1\nPUT b 2");
     assert_eq!(root.succeed("list shop/"), "shop/a\nshop/b\n");
     shop.fail(&format!("backup {}", path(&cluster, "refused")), 1, "role backup");
 

@@ -122,7 +122,7 @@ fn an_inspection_shows_a_transaction_as_its_lines() {
 fn all_pages_of_a_scan_show_one_revision() {
     let cluster = Processes::start(1);
     let pairs: String = (0..10_000).map(|number| format!("k{number:04} {number:0100}\n")).collect();
-    succeed(&cluster, &["import"], pairs.replace('k', "PUT k"));
+    succeed(&cluster, &["client"], pairs.replace('k', "PUT k"));
     assert!(netcat(&cluster, 1, "SCAN k\nCOUNT k\n") == format!("{pairs}END\n10000\n"));
     let (mut reader, mut writer, mut keys) = (cluster.client(), cluster.client(), 0);
     let with_condition =

@@ -10,7 +10,6 @@ mod read;
 mod restore;
 mod source;
 
-pub(crate) use read::ImagePart;
-pub use read::ImageReader;
+pub use read::{ImagePart, ImageReader};
 pub use restore::{RestoreError, Restored, Restoring};
 pub use source::ImageSource;

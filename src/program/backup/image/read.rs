@@ -95,7 +95,7 @@ impl<R: Read> ImageReader<R> {
     }
 
     /// Like [`ImageReader::next`], and also passes on the auxiliary state.
-    pub(crate) fn next_parts(
+    pub fn next_parts(
         &mut self,
         mut take: impl FnMut(ImagePart<'_>) -> Result<(), BadRecord>,
     ) -> Result<bool, ImageError> {
@@ -150,7 +150,7 @@ impl<R: Read> ImageReader<R> {
     }
 }
 
-pub(crate) enum ImagePart<'a> {
+pub enum ImagePart<'a> {
     Record(RecordParts<'a>),
     /// An item of the auxiliary state.
     Item(&'a [u8]),

@@ -7,14 +7,13 @@ use std::ffi::OsStr;
 use std::fmt::Display;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
+use std::time::Duration;
 
-use raftkv_api::{Applied, ErrorCode, KeyRange, RecordParts, Scan};
-use raftkv_auth::BACKUP;
+use raftkv_api::Applied;
 use raftkv_backup::BackupFile;
 use raftkv_base::limits::VALUE_BYTES_MAX;
 use raftkv_base::{Revision, counted};
 use raftkv_client::{Client, Error};
-use raftkv_disk::records_of_chunk;
 use serde_json::json;
 use walkdir::WalkDir;
 
@@ -22,9 +21,9 @@ use super::manifest::{self, Manifest};
 use super::target_folder::{PathContent, TEMPORARY_NAME, TargetFolder, check_path, parents};
 use super::{check_prefix, shown};
 use crate::access::own;
-use crate::backup::file::Refusal;
 use crate::failure::Failure;
 use crate::input::interrupt;
+use crate::keys::export::source::{ExportedKey, ExportedKeys};
 use crate::output::{emit, emit_json, print_error};
 use crate::{Exit, output};
 
@@ -34,67 +33,34 @@ pub struct ExportedFiles {
     /// The prefix with the user's home. Another login must not take the folder's files for those of deleted keys.
     stored_prefix: Vec<u8>,
     contents: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// The time that each expiring key has left.
+    ttls: BTreeMap<Vec<u8>, Duration>,
 }
 
 impl ExportedFiles {
-    /// A scan and an image are linearizable. So the command of a watch sees the change for which it runs.
     pub fn from_cluster(client: &mut Client, prefix: &[u8]) -> Result<ExportedFiles, Failure> {
-        let (home, roles) = own::user(client)?.map(|user| (user.home, user.roles)).unwrap_or_default();
-        let stored_prefix = [&home, prefix].concat();
-        let mut files = ExportedFiles { revision: Revision::ZERO, stored_prefix, contents: BTreeMap::new() };
-        // The role `backup` grants only images. A scan comes first, because a node serves only few images at a time.
-        let may_take_image = home.is_empty() && roles.iter().any(|role| role == BACKUP);
-        match files.add_scan(client, prefix) {
-            Err(error) if may_take_image && error.is(ErrorCode::PermissionDenied) => {
-                files.contents.clear();
-                files.add_image(client, prefix)?;
-            }
-            scanned => scanned?,
-        }
-        Ok(files)
+        let home = own::user(client)?.map(|user| user.home).unwrap_or_default();
+        ExportedFiles::new(ExportedKeys::from_cluster(client, prefix, None)?, &home, prefix)
     }
 
-    fn add_scan(&mut self, client: &mut Client, prefix: &[u8]) -> Result<(), Error> {
-        for page in client.scan(Scan::pairs(KeyRange::prefix(prefix)), None) {
-            let (revision, page) = page?;
-            self.revision = revision;
-            page.pairs.iter().for_each(|(key, found)| self.add(prefix, key, &found.value));
-        }
-        Ok(())
+    pub fn from_backup(backup: BackupFile, prefix: &[u8]) -> Result<ExportedFiles, Failure> {
+        ExportedFiles::new(ExportedKeys::from_backup(backup, prefix, None)?, b"", prefix)
     }
 
-    fn add_image(&mut self, client: &mut Client, prefix: &[u8]) -> Result<(), Error> {
-        let mut image = client.image(prefix.to_vec())?;
-        self.revision = image.revision();
-        let mut number = 0;
-        while let Some(chunk) = image.next_chunk()? {
-            let read = records_of_chunk(&chunk, number, |record| self.add(prefix, record.key, record.value));
-            read.map_err(|why| Error::BadAnswer { address: image.address().to_string(), why })?;
-            number += 1;
-        }
-        Ok(())
-    }
-
-    pub fn from_backup(
-        BackupFile { name, mut image, .. }: BackupFile,
-        prefix: &[u8],
-    ) -> Result<ExportedFiles, Failure> {
+    fn new(keys: ExportedKeys, home: &[u8], prefix: &[u8]) -> Result<ExportedFiles, Failure> {
         let mut files = ExportedFiles {
-            revision: image.about().revision,
-            stored_prefix: prefix.to_vec(),
+            revision: keys.revision,
+            stored_prefix: [home, prefix].concat(),
             contents: BTreeMap::new(),
+            ttls: BTreeMap::new(),
         };
-        let mut add = |record: RecordParts<'_>| files.add(prefix, record.key, record.value);
-        while image.next(&mut add).map_err(|error| Refusal::new(&name, error))? {
-            stop_if_interrupted()?;
+        for key in keys {
+            let ExportedKey { key, value, ttl } = key?;
+            let path = &key[prefix.len()..];
+            files.contents.insert(path.to_vec(), value);
+            files.ttls.extend(ttl.map(|ttl| (path.to_vec(), ttl)));
         }
         Ok(files)
-    }
-
-    fn add(&mut self, prefix: &[u8], key: &[u8], value: &[u8]) {
-        if let Some(path) = key.strip_prefix(prefix) {
-            self.contents.insert(path.to_vec(), value.to_vec());
-        }
     }
 
     /// Refuses all keys if one of them can't be a file.
@@ -140,7 +106,7 @@ impl FolderExport<'_> {
 
     pub fn write(&self, folder: &TargetFolder, files: &ExportedFiles) -> Result<Exit, Failure> {
         files.check(self.prefix)?;
-        let manifest = self.read_manifest(folder, &files.stored_prefix)?;
+        let mut manifest = self.read_manifest(folder, &files.stored_prefix)?;
         let mut changes = FileChanges { writes: Vec::new(), removals: BTreeSet::new(), manifest: manifest.clone() };
         for path in manifest.paths().filter(|path| !files.contents.contains_key(*path)) {
             self.plan_removal(folder, path, &mut changes)?;
@@ -153,6 +119,11 @@ impl FolderExport<'_> {
         }
         for (path, content) in &files.contents {
             self.plan_write(folder, path, content, &mut changes)?;
+        }
+        for (path, ttl) in &files.ttls {
+            // The manifest states a TTL before its file appears.
+            manifest.set_ttl(path, *ttl);
+            changes.manifest.set_ttl(path, *ttl);
         }
         let applied = self.apply(folder, manifest, &changes).and_then(|()| self.verify(folder, files));
         applied.map_err(|failure| Failure {
@@ -256,7 +227,7 @@ impl FolderExport<'_> {
             save(&write_ahead)?;
         }
         match self.change_files(folder, changes, &mut written) {
-            Ok(()) if write_ahead == changes.manifest => Ok(()),
+            Ok(()) if write_ahead == changes.manifest && !changes.manifest.has_ttls() => Ok(()),
             Ok(()) => save(&changes.manifest),
             Err(failure) => {
                 // The manifest should not claim the unwritten files. The first error is the one to report.

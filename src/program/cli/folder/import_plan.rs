@@ -12,6 +12,7 @@ use raftkv_base::Revision;
 use raftkv_base::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX, TRANSACTION_REPLACED_BYTES_MAX};
 use raftkv_client::Client;
 
+use super::exported_ttls::ExportedTtls;
 use super::shown;
 use super::source_files::SourceFile;
 use super::target_folder::parents;
@@ -33,6 +34,9 @@ pub struct ImportPlan {
     pub differences: Vec<Difference>,
     /// The keys without a file that stay.
     pub kept_keys: BTreeSet<Bytes>,
+    /// The cluster time from which the TTLs of the files count.
+    now_ms: u64,
+    ttls: ExportedTtls,
     stored_keys: usize,
     written_bytes: usize,
     replaced_bytes: usize,
@@ -51,6 +55,8 @@ impl ImportPlan {
             revision: run(client, Instruction::nothing())?.revision,
             differences: Vec::new(),
             kept_keys: BTreeSet::new(),
+            now_ms: 0,
+            ttls: ExportedTtls::default(),
             stored_keys: 0,
             written_bytes: 0,
             replaced_bytes: 0,
@@ -58,6 +64,7 @@ impl ImportPlan {
         let mut unread = Some(plan.range.clone());
         while let Some(range) = unread {
             let page = present_keys(client, range.clone())?;
+            plan.now_ms = page.cluster_time_ms;
             plan.stored_keys += page.differences.len();
             check_key_count(plan.stored_keys)?;
             for Difference { key, new: stored, .. } in page.differences {
@@ -95,8 +102,7 @@ impl ImportPlan {
     }
 
     fn compare(&mut self, key: Bytes, old: Option<KeyState>, file: Option<SourceFile>) -> Result<(), Failure> {
-        let content = file.as_ref().map(SourceFile::read).transpose()?;
-        let new = content.map(|content| KeyState { value: Bytes::from(content).into(), expiry: PastExpiry::Never });
+        let new = file.map(|file| self.state_from(&file, old.as_ref())).transpose()?;
         if old == new {
             return Ok(());
         }
@@ -117,6 +123,24 @@ impl ImportPlan {
         Ok(())
     }
 
+    /// A stored key keeps its TTL or lease. Any other key gets the TTL that an export has noted for its file.
+    fn state_from(&mut self, file: &SourceFile, old: Option<&KeyState>) -> Result<KeyState, Failure> {
+        let expiry = match old.map_or(PastExpiry::Never, |old| old.expiry) {
+            PastExpiry::Never => match self.ttls.of_file(&file.resolved)? {
+                Some(ttl) => PastExpiry::DeadlineMs(self.now_ms.saturating_add(ttl.as_millis() as u64)),
+                None => PastExpiry::Never,
+            },
+            kept => kept,
+        };
+        Ok(KeyState { value: Bytes::from(file.read()?).into(), expiry })
+    }
+
+    /// The TTL that a key gets from its file, in ms.
+    pub fn new_ttl_ms(&self, Difference { old, new, .. }: &Difference) -> Option<u64> {
+        let PastExpiry::DeadlineMs(deadline_ms) = new.as_ref()?.expiry else { return None };
+        old.as_ref().is_none_or(|old| old.expiry == PastExpiry::Never).then(|| deadline_ms - self.now_ms)
+    }
+
     pub fn routine(&self) -> Instruction {
         let no_newer_key = RoutineCondition::Each {
             range: self.range.clone(),
@@ -124,8 +148,11 @@ impl ImportPlan {
             attribute: Attribute::Modified(self.revision.next().0.cast_signed()),
         };
         let same_count = RoutineCondition::Counts { range: self.range.clone(), keys: self.stored_keys as u64 };
-        let write = |Difference { key, new, .. }: &Difference| match new {
-            Some(new) => Instruction::Put { key: key.clone(), value: new.value.clone().into(), expiry: Expiry::Never },
+        let write = |difference @ Difference { key, new, .. }: &Difference| match new {
+            Some(new) => {
+                let expiry = self.new_ttl_ms(difference).map_or(Expiry::Kept, Expiry::AfterMs);
+                Instruction::Put { key: key.clone(), value: new.value.clone().into(), expiry }
+            }
             None => Instruction::Delete(key.clone()),
         };
         Instruction::when(vec![same_count, no_newer_key], self.differences.iter().map(write).collect())

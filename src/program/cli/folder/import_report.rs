@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
-use raftkv_api::past::{Difference, PastExpiry};
+use raftkv_api::past::Difference;
 use raftkv_base::{Revision, counted};
 use serde_json::json;
 use similar::TextDiff;
 
 use super::import_plan::ImportPlan;
 use super::shown;
-use crate::output::{emit, emit_json};
+use crate::output::{emit, emit_json, readable};
 use crate::past::diff::{Counts, difference_json};
 use crate::{Exit, output};
 
@@ -41,7 +41,8 @@ pub fn print_plan(plan: &ImportPlan, values: Values, json: bool) -> Exit {
         output::line(&mut out, &json!({ "plan": totals }));
         return emit(&out);
     }
-    let mut text: String = plan.differences.iter().map(|difference| describe(difference, values)).collect();
+    let mut text: String =
+        plan.differences.iter().map(|difference| describe(difference, plan.new_ttl_ms(difference), values)).collect();
     text += &format!("{added} to add, {changed} to change, {deleted} to delete.\n");
     if !plan.kept_keys.is_empty() {
         let keys = counted(plan.kept_keys.len() as u64, "key has", "keys have");
@@ -68,16 +69,17 @@ fn describe_in_json(difference: &Difference, values: Values) -> serde_json::Valu
     if values == Values::Shown { whole } else { json!({ "key": whole["key"], "change": whole["change"] }) }
 }
 
-fn describe(Difference { key, old, new }: &Difference, values: Values) -> String {
+fn describe(Difference { key, old, new }: &Difference, new_ttl_ms: Option<u64>, values: Values) -> String {
     let key = shown(key);
+    let ttl = new_ttl_ms.map(|ms| format!(", which gets a TTL of {}", readable::duration(Duration::from_millis(ms))));
+    let ttl = ttl.unwrap_or_default();
     match (old, new) {
         (_, None) => format!("delete {key}\n"),
-        (None, Some(_)) if values == Values::Hidden => format!("add    {key}\n"),
-        (None, Some(new)) => format!("add    {key} ({})\n", counted(new.value.len() as u64, "byte", "bytes")),
+        (None, Some(_)) if values == Values::Hidden => format!("add    {key}{ttl}\n"),
+        (None, Some(new)) => format!("add    {key} ({}){ttl}\n", counted(new.value.len() as u64, "byte", "bytes")),
         (Some(old), Some(new)) => {
-            let expiry = if old.expiry == PastExpiry::Never { "" } else { ", which loses its TTL or lease" };
             let lines = if values == Values::Shown { changed_lines(&old.value, &new.value) } else { String::new() };
-            format!("change {key}{expiry}\n{lines}")
+            format!("change {key}{ttl}\n{lines}")
         }
     }
 }

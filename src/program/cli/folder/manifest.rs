@@ -3,12 +3,14 @@
 //! ```text
 //! raftkv export 1 PREFIX
 //! SHA-256 PATH                one line for each file; all three fields are hexadecimal
+//! ttl:MILLISECONDS PATH       the time that the file's key had left, if it expires; an import gives it to the key
 //! ```
 //!
 //! During an export, a path may have a line for its old content, and another for its new content. So a killed export
 //! leaves no file that the manifest lacks.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use raftkv_json::hex;
@@ -17,17 +19,19 @@ use super::target_folder::check_path;
 
 pub const NAME: &str = ".raftkv-export";
 const HEADING: &str = "raftkv export 1 ";
+const TTL_LABEL: &str = "ttl:";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Manifest {
     pub prefix: Vec<u8>,
     /// The hashes of the contents that each relative path may have.
     files: BTreeMap<Vec<u8>, BTreeSet<String>>,
+    ttls: BTreeMap<Vec<u8>, Duration>,
 }
 
 impl Manifest {
     pub fn new(prefix: &[u8]) -> Manifest {
-        Manifest { prefix: prefix.to_vec(), files: BTreeMap::new() }
+        Manifest { prefix: prefix.to_vec(), files: BTreeMap::new(), ttls: BTreeMap::new() }
     }
 
     pub fn add(&mut self, path: &[u8], content: &[u8]) {
@@ -36,6 +40,19 @@ impl Manifest {
 
     pub fn remove(&mut self, path: &[u8]) {
         self.files.remove(path);
+        self.ttls.remove(path);
+    }
+
+    pub fn set_ttl(&mut self, path: &[u8], ttl: Duration) {
+        self.ttls.insert(path.to_vec(), ttl);
+    }
+
+    pub fn ttl(&self, path: &[u8]) -> Option<Duration> {
+        self.ttls.get(path).copied()
+    }
+
+    pub fn has_ttls(&self) -> bool {
+        !self.ttls.is_empty()
     }
 
     pub fn paths(&self) -> impl Iterator<Item = &Vec<u8>> {
@@ -55,6 +72,9 @@ impl Manifest {
         for (path, hashes) in &self.files {
             text.extend(hashes.iter().map(|hash| format!("{hash} {}\n", hex::encode(path))));
         }
+        for (path, ttl) in &self.ttls {
+            text += &format!("{TTL_LABEL}{} {}\n", ttl.as_millis(), hex::encode(path));
+        }
         text.into_bytes()
     }
 
@@ -65,7 +85,11 @@ impl Manifest {
             let (hash, path) = line.split_once(' ')?;
             let path = hex::decode(path.as_bytes())?;
             check_path(&path).ok()?;
-            manifest.files.entry(path).or_default().insert(hash.to_string());
+            if let Some(ttl_ms) = hash.strip_prefix(TTL_LABEL) {
+                manifest.set_ttl(&path, Duration::from_millis(ttl_ms.parse().ok()?));
+            } else {
+                manifest.files.entry(path).or_default().insert(hash.to_string());
+            }
         }
         Some(manifest)
     }

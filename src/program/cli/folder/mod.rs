@@ -10,8 +10,10 @@
 //! | `target_folder` | changes the files of an export, and never leaves its folder |
 //! | `permissions` | gives a replaced file its former owner, mode and ACL |
 //! | `manifest` | the list of the files that exports have written |
+//! | `exported_ttls` | finds the TTL of an imported file in these lists |
 
 pub(crate) mod export;
+mod exported_ttls;
 pub(crate) mod import;
 mod import_plan;
 mod import_report;

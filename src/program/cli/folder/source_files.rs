@@ -41,7 +41,7 @@ pub struct SourceFile {
     /// The path below the folder that the user has named, for messages.
     path: PathBuf,
     /// The path without links. A link that switches to another version does not change the file at this path.
-    resolved: PathBuf,
+    pub resolved: PathBuf,
     inode: u64,
 }
 

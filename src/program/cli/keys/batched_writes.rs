@@ -12,6 +12,24 @@ use raftkv_client::{Client, Error};
 /// On a slow connection, lists get shorter, but not shorter than this.
 const BYTES_MIN: usize = 16 * 1024;
 
+/// A kind of write that can be sent in lists.
+pub trait ListedWrite: Sized {
+    /// Returns one answer for each write. An error holds for the whole list.
+    fn send_list(client: &mut Client, writes: &[Self]) -> Result<Vec<Outcome>, Error>;
+
+    fn send_alone(&self, client: &mut Client) -> Result<Outcome, Error>;
+}
+
+impl ListedWrite for Operation {
+    fn send_list(client: &mut Client, writes: &[Operation]) -> Result<Vec<Outcome>, Error> {
+        client.write_all(writes)
+    }
+
+    fn send_alone(&self, client: &mut Client) -> Result<Outcome, Error> {
+        client.call(&Request::Write(self.clone()))
+    }
+}
+
 /// The size of the next list.
 #[derive(Debug)]
 pub struct BatchedWrites {
@@ -29,15 +47,15 @@ impl BatchedWrites {
     }
 
     /// Does `operations` in this order. Passes the answer to each of them to `take`, and stops if `take` fails.
-    pub fn send<E>(
+    pub fn send<W: ListedWrite, E>(
         &mut self,
         client: &mut Client,
-        mut operations: &[Operation],
+        mut operations: &[W],
         mut take: impl FnMut(Result<Outcome, Error>) -> Result<(), E>,
     ) -> Result<(), E> {
         while operations.len() > 1 {
             let begun = Instant::now();
-            let answer = client.write_all(operations);
+            let answer = W::send_list(client, operations);
             self.adapt(begun.elapsed(), client.settings().timeout);
             match answer {
                 Ok(outcomes) => return outcomes.into_iter().try_for_each(|outcome| take(Ok(outcome))),
@@ -52,7 +70,7 @@ impl BatchedWrites {
                 }
             }
         }
-        operations.iter().try_for_each(|operation| take(client.call(&Request::Write(operation.clone()))))
+        operations.iter().try_for_each(|operation| take(operation.send_alone(client)))
     }
 
     /// Halves the next list if this one took more than a tenth of its timeout, and doubles it otherwise.

@@ -2,11 +2,11 @@
 //!
 //! No message repeats the line. People import the wrong file, and settings hold passwords.
 
-use bytes::Bytes;
-use raftkv_api::{Error, ErrorCode, Operation, Request};
+use raftkv_api::{Action, Error, ErrorCode, Lifetime, Operation, Request};
 use raftkv_disk::packed_with;
 use raftkv_wire::{Alternative, LineCommand, instead_of};
 
+use super::write::KeyWrite;
 use super::wrong;
 
 pub const FAILED_EXPORT: &str =
@@ -38,7 +38,7 @@ pub fn check_kind(line: &[u8]) -> Result<(), Error> {
         return Err(wrong(format!("this is a dump of Redis, such as dump.rdb; {FROM_REDIS}")));
     }
     if raftkv_bbolt::has_magic(line) {
-        return Err(wrong("this is a snapshot of etcd; restore it, and import etcdctl get --prefix '' -w json"));
+        return Err(wrong("this is a snapshot of etcd; raftkv export --from FILE turns it into text"));
     }
     match line {
         [0] | [1..=255, 0, ..] | [0, 1..=255, ..] | [0, 0, 0, 1..=255, ..] => {
@@ -59,8 +59,8 @@ pub fn check_encoding(line: &[u8]) -> Result<(), Error> {
     )))
 }
 
-/// Reads the key and the value on a line. `None`: the line is empty.
-pub fn read_put(line: &[u8]) -> Result<Option<(Bytes, Bytes)>, Error> {
+/// Reads a `PUT`, which may have a `TTL` before it. `None`: the line is empty.
+pub fn read_put(line: &[u8]) -> Result<Option<KeyWrite>, Error> {
     check_encoding(line)?;
     if line.contains(&b'\r') && raftkv_wire::check_returns(line).is_err() {
         return Err(wrong(CR_ALONE));
@@ -68,7 +68,13 @@ pub fn read_put(line: &[u8]) -> Result<Option<(Bytes, Bytes)>, Error> {
     match raftkv_wire::parse_line(line) {
         Ok(LineCommand::Empty) => Ok(None),
         Ok(LineCommand::Request { request: Request::Write(Operation::Put { key, value }), .. }) => {
-            Ok(Some((key, value)))
+            Ok(Some(KeyWrite { key, value, ttl: None }))
+        }
+        Ok(LineCommand::Request { request: Request::Transaction(ref transaction), .. })
+            if transaction.conditions.is_empty()
+                && let [Action::PutExpiring { key, value, lifetime: Lifetime::Ttl(ttl) }] = &transaction.then[..] =>
+        {
+            Ok(Some(KeyWrite { key: key.clone(), value: value.clone(), ttl: Some(*ttl) }))
         }
         Err(error) if error.code == ErrorCode::UnknownCommand => Err(Error::new(error.code, unknown(line))),
         // The parser would show the key. If a tab follows the key, the value is a part of it.
@@ -76,6 +82,7 @@ pub fn read_put(line: &[u8]) -> Result<Option<(Bytes, Bytes)>, Error> {
             Err(wrong("PUT requires a value after the key and a plain space; write \"\" for the empty value"))
         }
         Err(error) if first_word(line).eq_ignore_ascii_case(b"PUT") => Err(error),
+        Err(error) if first_word(line).eq_ignore_ascii_case(b"TTL") && !is_setting(line) => Err(error),
         _ if is_setting(line) => Err(wrong(unknown(line))),
         _ => Err(wrong("an import takes only PUT commands and JSON objects; raftkv client runs all commands")),
     }

@@ -1,7 +1,7 @@
 //! Tells a cut export from a text that a person has typed. Both may end without a line end. Pure.
 //!
-//! An export has no mark of its own, because programs count, filter and compare its lines. But it has a shape: each line
-//! is a `PUT` in the export's own spelling, and the keys ascend.
+//! An export that has its start mark must have its end mark. Older and filtered exports have no marks. But they have a shape:
+//! each line is a `PUT` in the export's own spelling, and the keys ascend.
 //!
 //! | the text before the last line | shorter than [`TYPED_BYTES_MAX`] | longer |
 //! |---|---|---|
@@ -18,6 +18,8 @@ const TYPED_BYTES_MAX: usize = 4096;
 pub const CUT: &str = "the input ends in the middle of this line, so it is incomplete; export or copy it again";
 pub const CUT_OR_UNENDED: &str = "the input looks like an export, but its last line has no line end, so it was \
                                   probably cut; export or copy it again, or add a line end if the text is complete";
+pub const END_MISSING: &str = "the export lacks its end, so keys are missing; export or copy it again. To import a part on \
+                               purpose, pass it through grep PUT, or JSON through jq -c .";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InputCompleteness {

@@ -7,6 +7,7 @@
 //! | `commands` | reads a `PUT`, and names other kinds of files |
 //! | `scanner`, `objects` | find JSON objects; read them, also those of Consul and etcd |
 //! | `cut` | tells a cut export from a typed text |
+//! | `write` | stores a key, and keeps its lifetime |
 //!
 //! An input that can be read twice is checked to its end before the first write. So a wrong line in a file changes nothing.
 //! In the text of a pipe, the lines before the wrong one are stored.
@@ -22,6 +23,7 @@ mod records;
 mod scanner;
 #[cfg(test)]
 mod tests;
+mod write;
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -33,7 +35,7 @@ use std::time::Duration;
 
 use clap::Args;
 use raftkv_api as api;
-use raftkv_api::{Applied, ErrorCode, Operation, Outcome};
+use raftkv_api::{Applied, ErrorCode, Outcome};
 use raftkv_base::limits::WRITES_MAX;
 use raftkv_base::{Revision, counted};
 use raftkv_client::{Client, Error};
@@ -41,6 +43,7 @@ use serde_json::json;
 
 use self::reader::Rules;
 use self::records::{InputPosition, Next, Put, RECORD_BYTES_MAX, Records};
+use self::write::KeyWrite;
 use super::batched_writes::BatchedWrites;
 use crate::arguments::client::TransferArgs;
 use crate::backup::file::is_directory;
@@ -57,9 +60,9 @@ const INTERRUPT_CHECK: Duration = Duration::from_millis(50);
 /// Stores the keys and values of a text, such as an export of Consul or etcd, or the files of a directory
 #[derive(Args, Debug)]
 #[command(after_help = "\
-The command reads the output of raftkv export, and JSON Lines of other systems: {\"key\": \"a\", \"value\": \"1\"}. \
-Bytes can be written as {\"hex\": \"00ff\"} or {\"base64\": \"AP8=\"}. A file is checked before the first write, so \
-a wrong line changes nothing.
+The command reads the exports of raftkv, Consul and etcd, and JSON Lines: {\"key\": \"a\", \"value\": \"1\"}, with \"ttl_ms\" \
+for a key that expires. Bytes can be written as {\"hex\": \"00ff\"} or {\"base64\": \"AP8=\"}. A stored key keeps its TTL or \
+lease, unless the text gives it a TTL. A file is checked before the first write, so a wrong line changes nothing.
 
 With a directory, each file becomes a key: --prefix, and then its relative path. The command shows the differences, asks \
 for confirmation, and writes them in one transaction. See raftkv manual coordination.
@@ -209,8 +212,8 @@ struct Import<'a> {
 /// Writes that are sent together.
 #[derive(Default)]
 struct Group {
-    operations: Vec<Operation>,
-    /// The input position of each operation.
+    writes: Vec<KeyWrite>,
+    /// The input position of each write.
     positions: Vec<InputPosition>,
     bytes: usize,
 }
@@ -272,7 +275,7 @@ impl Import<'_> {
 
     /// A value that may be cut must not replace a longer value with the same beginning.
     fn refuse_shortening(&mut self, put: &Put) -> Result<(), ImportError> {
-        let Operation::Put { key, value } = &put.operation else { return Ok(()) };
+        let KeyWrite { key, value, .. } = &put.write;
         let stored = self.client.get(key.clone()).map_err(ImportError::without_line)?;
         if stored.is_some_and(|stored| stored.value.len() > value.len() && stored.value.starts_with(value)) {
             let why = "the last line has no line end, and its value is the beginning of the stored value, so the input \
@@ -292,12 +295,12 @@ impl Import<'_> {
         self.take(put)
     }
 
-    fn take(&mut self, Put { position, operation, .. }: Put) -> Result<(), ImportError> {
-        let bytes = operation.cost_bytes();
+    fn take(&mut self, Put { position, write, .. }: Put) -> Result<(), ImportError> {
+        let bytes = write.as_put().cost_bytes();
         if self.group.bytes + bytes > self.writes.bytes_max() {
             self.send()?;
         }
-        self.group.operations.push(operation);
+        self.group.writes.push(write);
         self.group.positions.push(position);
         self.group.bytes += bytes;
         if self.group.positions.len() == WRITES_MAX { self.send() } else { Ok(()) }
@@ -305,10 +308,10 @@ impl Import<'_> {
 
     /// Sends the group, and waits for its answers.
     fn send(&mut self) -> Result<(), ImportError> {
-        let Group { operations, positions, .. } = std::mem::take(&mut self.group);
+        let Group { writes, positions, .. } = std::mem::take(&mut self.group);
         let mut answered = 0;
         let _waiting = (self.keys == 0 && !positions.is_empty()).then(|| Waiting::new(&self.client));
-        self.writes.send(&mut self.client, &operations, |answer| {
+        self.writes.send(&mut self.client, &writes, |answer| {
             let InputPosition { line, skip } = positions[answered];
             match answer {
                 Ok(outcome) => {

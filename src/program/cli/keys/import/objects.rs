@@ -1,36 +1,52 @@
-//! Reads the key and the value of one JSON object. Pure.
+//! Reads the key, the value and the TTL of one JSON object. Pure.
 //!
-//! | origin | recognized by | base64 |
-//! |---|---|---|
-//! | `consul kv export` | `key`, `flags`, `value`, and no unknown field | the value |
-//! | Consul's HTTP API | `Key`, `Flags`, `Value`, `ModifyIndex` | the value |
-//! | `etcdctl get -w json` | the array `kvs`; or `key`, `create_revision`, `mod_revision` | the key and the value |
-//! | any other | `key`, `value` | none |
+//! The fields alone decide the format, and never their order or the look of a value: `8080` is valid base64, too.
 //!
-//! Other programs use the same names for plain text. `raftkv list --json` shows by the order of its fields. Otherwise, outside its own array, the first
-//! such object decides for the whole input. A decision for each object would decode a plain `8080` beside other texts.
+//! | format | needs | may have | base64 |
+//! |---|---|---|---|
+//! | plain | `key`, `value` | `ttl_ms` | none |
+//! | Consul | `key`, a number in `flags` | [`CONSUL_FIELDS`] | the value |
+//! | etcd | `key`, and a place in the array `kvs` or `mod_revision` | [`ETCD_FIELDS`] | the key and the value |
 //!
-//! | value of another origin | is stored as |
+//! The names of Consul and etcd match in any spelling, such as `ModRevision`. An object with any other field is refused, because
+//! that field may declare an encoding, a lifetime or a key space.
+//!
+//! | value of the plain format | is stored as |
 //! |---|---|
 //! | `"text"` | the text |
 //! | `{"hex": "00ff"}`, `{"base64": "AP8="}` | these bytes |
 //! | any other object, an array, a number, `true`, `false` | its JSON text, as it is written |
 //! | `null`, `{"hex": null}`, `{"base64": null}` | an error |
 //!
-//! A key is one of the first two. Other fields of the object have no effect.
+//! A key is one of the first two.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use base64::Engine;
 use base64::alphabet::STANDARD;
 use base64::engine::general_purpose::{self, GeneralPurpose, NO_PAD};
 use bytes::Bytes;
+use raftkv_base::limits::TTL_MAX;
 use raftkv_json::hex;
 use serde_json::value::RawValue;
 
 use super::commands::FAILED_EXPORT;
 
-const CONSUL_FIELDS: [&str; 5] = ["key", "flags", "value", "namespace", "partition"];
+const PLAIN_FIELDS: [&str; 3] = ["key", "value", "ttl_ms"];
+const CONSUL_FIELDS: [&str; 9] =
+    ["key", "value", "flags", "namespace", "partition", "session", "lock_index", "create_index", "modify_index"];
+const ETCD_FIELDS: [&str; 6] = ["key", "value", "create_revision", "mod_revision", "version", "lease"];
+
+const ETCD_OR_LISTING: &str = "etcd writes these fields with base64, and raftkv list writes them with plain text; import the \
+                               whole output of etcdctl, or collect its entries with jq -s '{kvs: .}'; for raftkv's keys, \
+                               use raftkv export";
+const ETCD_LEASE: &str = "the key has a lease of etcd, whose time this text lacks, so it would never expire; leave such keys out \
+                          with jq 'del(.kvs[] | select(.lease))', or pass a snapshot of etcd to raftkv export --from";
+const CONSUL_SESSION: &str = "a session of Consul holds the key, and it would never expire here; leave such keys out with \
+                              jq 'map(select(.Session | not))'";
+const OTHER_KEY_SPACE: &str = "the key has another namespace or partition than the keys before it, so one key could replace \
+                               another; import each namespace with its own --prefix";
 /// Most names of fields that a message shows, and the longest one.
 const NAMES_SHOWN_MAX: usize = 8;
 const NAME_SHOWN_BYTES_MAX: usize = 16;
@@ -45,23 +61,26 @@ pub enum Within {
 }
 
 pub struct Object<'a> {
-    text: &'a [u8],
     fields: BTreeMap<String, &'a RawValue>,
+}
+
+/// Whether two names differ only in their spelling, as `mod_revision` and `modRevision` do.
+pub fn is_same_name(one: &str, other: &str) -> bool {
+    let [one, other] = [one, other]
+        .map(|name| name.bytes().filter(|byte| !b"_-".contains(byte)).map(|byte| byte.to_ascii_lowercase()));
+    one.eq(other)
 }
 
 impl Object<'_> {
     /// `text` begins with a brace. Otherwise the error could quote it.
     pub fn parse(text: &[u8]) -> serde_json::Result<Object<'_>> {
-        serde_json::from_slice(text).map(|fields| Object { text, fields })
-    }
-
-    pub fn has(&self, name: &str) -> bool {
-        self.fields.contains_key(name)
+        serde_json::from_slice(text).map(|fields| Object { fields })
     }
 
     /// Whether this is the whole answer of etcd. An answer without keys has no `kvs`.
     pub fn is_etcd_answer(&self) -> bool {
-        (self.has("kvs") || self.has("header")) && self.has_only(&["header", "kvs", "more", "count"])
+        let has_array = self.json("kvs").map_or(self.has("header"), |kvs| kvs.starts_with('['));
+        has_array && self.has_only(&["header", "kvs", "more", "count"])
     }
 
     /// Whether this is the first line that `jq -c '.[]'` makes of etcd's answer.
@@ -70,36 +89,60 @@ impl Object<'_> {
     }
 
     pub fn is_true(&self, name: &str) -> bool {
-        self.fields.get(name).is_some_and(|value| value.get() == "true")
+        self.json(name) == Some("true")
     }
 
+    /// The JSON text of a field in any spelling. As in Go and protobuf, `null` is the same as an absent field.
+    fn json(&self, name: &str) -> Option<&str> {
+        let (_, value) = self.fields.iter().find(|(found, _)| is_same_name(found, name))?;
+        Some(value.get()).filter(|json| *json != "null")
+    }
+
+    fn has(&self, name: &str) -> bool {
+        self.json(name).is_some()
+    }
+
+    /// Whether each field has one of these names, and no name occurs in two spellings.
     fn has_only(&self, names: &[&str]) -> bool {
-        self.fields.keys().all(|name| names.contains(&name.as_str()))
+        let known = names.iter().filter(|name| self.fields.keys().any(|found| is_same_name(found, name)));
+        known.count() == self.fields.len()
     }
 
-    fn has_string(&self, name: &str) -> bool {
-        self.fields.get(name).is_some_and(|value| value.get().starts_with('"'))
+    /// A number or a simple string without its quotes. An absent field is empty.
+    fn word(&self, name: &str) -> &str {
+        self.json(name).unwrap_or_default().trim_matches('"')
     }
 
-    fn string(&self, name: &str) -> Option<String> {
-        serde_json::from_str(self.fields.get(name)?.get()).ok()
+    /// The bytes of a field as Go reads them: base64 with padding, which may have line breaks.
+    fn decoded(&self, name: &str, format: &str) -> Result<Option<Bytes>, String> {
+        let Some(json) = self.json(name) else { return Ok(None) };
+        let text = serde_json::from_str::<String>(json).ok();
+        match text.and_then(|text| general_purpose::STANDARD.decode(text.replace(['\r', '\n'], "")).ok()) {
+            Some(bytes) => Ok(Some(bytes.into())),
+            None => Err(format!(
+                "the object has the fields of {format}, but its {name} is not base64; for plain texts, keep only two fields \
+                 with jq -c '{{key, value}}'"
+            )),
+        }
     }
 
-    /// The bytes of a field as Go writes them: base64 with padding, or `null` for no bytes.
-    fn decoded(&self, name: &str) -> Option<Bytes> {
-        let text: Option<String> = serde_json::from_str(self.fields.get(name)?.get()).ok()?;
-        general_purpose::STANDARD.decode(text.unwrap_or_default()).ok().map(Bytes::from)
+    fn is_plain(&self) -> bool {
+        let has_pair = self.fields.contains_key("key") && self.fields.contains_key("value");
+        has_pair && self.fields.keys().all(|name| PLAIN_FIELDS.contains(&name.as_str()))
     }
 
-    fn is_like_consul(&self, within: Within) -> bool {
-        let is_number = |flags: &RawValue| flags.get().trim_matches('"').parse::<f64>().is_ok();
-        let has_flags = self.fields.get("flags").is_some_and(|flags| within == Within::Array || is_number(flags));
-        has_flags && self.has_string("key") && self.has_string("value") && self.has_only(&CONSUL_FIELDS)
+    fn is_from_consul(&self) -> bool {
+        let has_value = self.fields.keys().any(|name| is_same_name(name, "value"));
+        self.has("key") && has_value && self.word("flags").parse::<f64>().is_ok() && self.has_only(&CONSUL_FIELDS)
     }
 
-    fn is_like_etcd(&self) -> bool {
-        let has_revisions = self.has("create_revision") && self.has("mod_revision");
-        has_revisions && self.has_string("key") && (self.has_string("value") || !self.has("value"))
+    fn is_from_etcd(&self, within: Within) -> bool {
+        self.has("key") && (within == Within::Kvs || self.has("mod_revision")) && self.has_only(&ETCD_FIELDS)
+    }
+
+    /// Whether `raftkv list --values --json` could have written this entry of etcd. The JSON of protobuf has quoted numbers.
+    fn may_be_from_listing(&self, within: Within) -> bool {
+        within != Within::Kvs && self.fields.get("mod_revision").is_some_and(|number| !number.get().starts_with('"'))
     }
 }
 
@@ -107,110 +150,88 @@ pub struct Entry {
     pub key: Bytes,
     /// `None`: etcd has left it out, because it is empty, or because of `--keys-only`.
     pub value: Option<Bytes>,
+    pub ttl: Option<Duration>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Spelling {
-    Base64,
-    Text,
-}
-
-/// The decisions about the objects that look like those of Consul or etcd.
+/// Reads the objects of one input.
 #[derive(Debug, Default)]
 pub struct Objects {
-    consul: Option<Spelling>,
-    etcd: Option<Spelling>,
+    /// The partition and the namespace of the first key of Consul.
+    key_space: Option<[String; 2]>,
 }
 
 impl Objects {
     pub fn read(&mut self, object: &Object<'_>, within: Within) -> Result<Entry, String> {
-        if within == Within::Kvs || (object.is_like_etcd() && self.etcd_spelling(object)? == Spelling::Base64) {
-            return read_etcd(object);
-        }
-        if object.is_like_consul(within) && self.consul_spelling(object, within) == Spelling::Base64 {
-            return read_consul(object, "key", "value");
-        }
-        if ["Key", "Flags", "Value", "ModifyIndex"].iter().all(|name| object.has(name)) && !object.has("key") {
-            return read_consul(object, "Key", "Value");
-        }
-        read_plain(object)
-    }
-
-    fn consul_spelling(&mut self, object: &Object<'_>, within: Within) -> Spelling {
-        if within == Within::Array {
-            return Spelling::Base64;
-        }
-        if let Some(decided) = self.consul {
-            return decided;
-        }
-        match object.decoded("value") {
-            // An empty value is the same in both spellings.
-            Some(value) if value.is_empty() => Spelling::Text,
-            Some(_) => *self.consul.insert(Spelling::Base64),
-            None => *self.consul.insert(Spelling::Text),
+        if within != Within::Kvs && object.is_plain() {
+            read_plain(object)
+        } else if object.is_from_etcd(within) {
+            if object.may_be_from_listing(within) { Err(ETCD_OR_LISTING.to_string()) } else { read_etcd(object) }
+        } else if object.is_from_consul() {
+            self.read_consul(object)
+        } else {
+            Err(describe_unknown(object))
         }
     }
 
-    fn etcd_spelling(&mut self, object: &Object<'_>) -> Result<Spelling, String> {
-        const UNCLEAR: &str = "the object has the fields of etcd, and its key may be base64 or plain text; import the whole output \
-                               of etcdctl, or keep only the plain texts with jq -c '{key, value}'";
-        let key = read_etcd(object).ok().map(|entry| entry.key);
-        let is_padded = key.is_some() && object.string("key").is_some_and(|key| key.ends_with('='));
-        // `raftkv list --json` sorts the fields, and writes revisions as numbers. `jq -S` makes that of etcd's objects, too.
-        let begins_with_key = object.text[1..].trim_ascii_start().starts_with(b"\"key\"");
-        if !begins_with_key && !object.has_string("mod_revision") {
-            return if is_padded { Err(UNCLEAR.to_string()) } else { Ok(Spelling::Text) };
+    fn read_consul(&mut self, object: &Object<'_>) -> Result<Entry, String> {
+        if !object.word("session").is_empty() {
+            return Err(CONSUL_SESSION.to_string());
         }
-        if let Some(decided) = self.etcd {
-            return Ok(decided);
+        let key_space = ["partition", "namespace"].map(|name| match object.word(name) {
+            "" => "default".to_string(),
+            word => word.to_string(),
+        });
+        if *self.key_space.get_or_insert_with(|| key_space.clone()) != key_space {
+            return Err(OTHER_KEY_SPACE.to_string());
         }
-        let Some(key) = key else { return Ok(*self.etcd.insert(Spelling::Text)) };
-        if str::from_utf8(&key).is_ok() || is_padded || !object.has("value") {
-            return Ok(*self.etcd.insert(Spelling::Base64));
-        }
-        Err(UNCLEAR.to_string())
+        let key = object.json("key").and_then(|key| serde_json::from_str::<String>(key).ok());
+        let value = object.decoded("value", "Consul")?.unwrap_or_default();
+        Ok(Entry { key: key.ok_or("the key is not a valid string")?.into(), value: Some(value), ttl: None })
     }
 }
 
 fn read_etcd(object: &Object<'_>) -> Result<Entry, String> {
-    let decoded = |name| {
-        object.decoded(name).ok_or_else(|| {
-            format!(
-                "the object has the form of etcd, but its {name} is not base64; for plain texts, keep only two fields with \
-                 jq -c '{{key, value}}'"
-            )
-        })
-    };
-    Ok(Entry { key: decoded("key")?, value: object.has("value").then(|| decoded("value")).transpose()? })
-}
-
-fn read_consul(object: &Object<'_>, key: &str, value: &str) -> Result<Entry, String> {
-    let key = object.string(key).ok_or("the key is not a valid string")?;
-    let value = object.decoded(value).ok_or(
-        "the object has the form of Consul, but its value is not base64; for plain texts, keep only two fields with \
-         jq -c '{key, value}'",
-    )?;
-    Ok(Entry { key: key.into(), value: Some(value) })
+    if !matches!(object.word("lease"), "" | "0") {
+        return Err(ETCD_LEASE.to_string());
+    }
+    let key = object.decoded("key", "etcd")?.unwrap_or_default();
+    Ok(Entry { key, value: object.decoded("value", "etcd")?, ttl: None })
 }
 
 fn read_plain(object: &Object<'_>) -> Result<Entry, String> {
-    match (object.fields.get("key"), object.fields.get("value")) {
-        (Some(key), Some(value)) => Ok(Entry {
-            key: read_bytes(key)?.ok_or("the key is not a string; write it in quotes, or as {\"hex\": \"...\"}")?,
-            value: Some(read_value(value)?),
-        }),
-        _ if object.has("error") => Err(FAILED_EXPORT.to_string()),
-        _ => {
-            let names: Vec<&str> = object.fields.keys().take(NAMES_SHOWN_MAX).map(|name| shown(name)).collect();
-            Err(format!("the object needs the fields \"key\" and \"value\", and has {names:?}; jq can rename them"))
-        }
+    let key = read_bytes(object.fields["key"])?;
+    Ok(Entry {
+        key: key.ok_or("the key is not a string; write it in quotes, or as {\"hex\": \"...\"}")?,
+        value: Some(read_value(object.fields["value"])?),
+        ttl: object.json("ttl_ms").map(read_ttl).transpose()?,
+    })
+}
+
+/// Other programs may write the number with quotes, or with a fraction.
+fn read_ttl(json: &str) -> Result<Duration, String> {
+    let ms_max = TTL_MAX.as_millis() as f64;
+    match json.trim_matches('"').parse::<f64>() {
+        Ok(ms) if (1.0..=ms_max).contains(&ms) => Ok(Duration::from_millis(ms.ceil() as u64)),
+        _ => Err(format!("\"ttl_ms\" must be a number from 1 to {ms_max}; leave it out for a permanent key")),
     }
+}
+
+/// Why an object matches no format.
+fn describe_unknown(object: &Object<'_>) -> String {
+    if object.has("error") && !object.has("key") {
+        return FAILED_EXPORT.to_string();
+    }
+    let names: Vec<&str> = object.fields.keys().take(NAMES_SHOWN_MAX).map(|name| shown(name)).collect();
+    format!(
+        "the object needs the fields \"key\" and \"value\", may have \"ttl_ms\", and has {names:?}; convert it with jq: write \
+         encoded bytes as {{\"base64\": \"...\"}}, a lifetime as \"ttl_ms\", and a database or namespace as a prefix of the key"
+    )
 }
 
 /// The name of a field, unless it may be a token.
 fn shown(name: &str) -> &str {
     let is_word = name.len() <= NAME_SHOWN_BYTES_MAX && name.chars().all(|c| c.is_alphabetic() || c == '_');
-    if is_word { name } else { "..." }
+    if is_word || name == "base64" { name } else { "..." }
 }
 
 /// The parser's message without the position. It would mislead, because the parser sees only a part of the text.
@@ -252,8 +273,8 @@ fn read_bytes(value: &RawValue) -> Result<Option<Bytes>, String> {
     decode(text).map(|bytes| Some(bytes.into())).ok_or_else(|| format!("the text after \"{name}\" is not {name}"))
 }
 
-/// Reads both alphabets (RFC 4648), with and without padding.
+/// Reads both alphabets (RFC 4648), with and without padding and line breaks.
 pub fn base64(text: &str) -> Option<Vec<u8>> {
     const LENIENT: GeneralPurpose = GeneralPurpose::new(&STANDARD, NO_PAD.with_decode_allow_trailing_bits(true));
-    LENIENT.decode(text.trim_end_matches('=').replace('-', "+").replace('_', "/")).ok()
+    LENIENT.decode(text.replace(['\r', '\n'], "").trim_end_matches('=').replace('-', "+").replace('_', "/")).ok()
 }

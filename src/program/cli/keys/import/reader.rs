@@ -2,24 +2,26 @@
 //! `records`.
 
 use bytes::Bytes;
-use raftkv_api::{Error, Operation, Request};
+use raftkv_api::{Error, Request};
 use raftkv_wire::Quotes;
 
 use super::commands::{self, CR_ALONE};
-use super::cut::{CUT, CUT_OR_UNENDED, InputCompleteness, TextShape};
-use super::objects::{Entry, Object, Objects, Within, why};
+use super::cut::{CUT, CUT_OR_UNENDED, END_MISSING, InputCompleteness, TextShape};
+use super::objects::{Entry, Object, Objects, Within, is_same_name, why};
 use super::records::{Input, InputPosition, Put, RECORD_BYTES_MAX};
 use super::scanner::Scanner;
+use super::write::KeyWrite;
 use super::{ImportError, wrong};
 use crate::input::lines::Ending;
+use crate::keys::export::marks::Mark;
 
 /// Most keys of etcd without a value that wait for a key with a value.
 const VALUELESS_MAX: usize = 10_000;
 
 const KEYS_ONLY: &str = "the keys of etcd have no values, as after etcdctl get --keys-only; export them without this \
-                         option, or store empty values with jq -c '.kvs[] | .value //= \"\"'";
+                         option, or store empty values with jq '.kvs[].value //= \"\"'";
 const MORE_KEYS: &str = "etcd has more keys than this export, as after etcdctl get --limit; export them without this \
-                         option, or import this part with jq -c '.kvs[]'";
+                         option, or import this part with jq 'del(.more)'";
 
 /// Which lines count, and how their keys change.
 #[derive(Clone, Debug, Default)]
@@ -33,11 +35,11 @@ pub struct Rules {
 }
 
 impl Rules {
-    /// The write of a value under its new key.
-    pub fn operation(&self, key: Bytes, value: Bytes) -> Result<Operation, Error> {
-        let operation = Operation::Put { key: self.rename(key)?, value };
-        Request::Write(operation.clone()).check()?;
-        Ok(operation)
+    /// The write under its new key.
+    fn apply(&self, write: KeyWrite) -> Result<KeyWrite, Error> {
+        let write = KeyWrite { key: self.rename(write.key)?, ..write };
+        Request::Write(write.as_put()).check()?;
+        Ok(write)
     }
 
     fn rename(&self, key: Bytes) -> Result<Bytes, Error> {
@@ -59,6 +61,8 @@ pub struct Reader<'a> {
     rules: Rules,
     shape: TextShape,
     objects: Objects,
+    /// An export has begun with its mark, and has not ended yet.
+    is_in_export: bool,
     /// `jq -c '.[]'` has put the header of etcd's answer on a line. The other fields follow without their names.
     is_after_header: bool,
     /// The first writes, while none of them has a value. Empty values must not replace real ones by mistake.
@@ -67,23 +71,46 @@ pub struct Reader<'a> {
 
 impl Reader<'_> {
     pub fn new(input: &mut Input, rules: Rules, shape: TextShape) -> Reader<'_> {
-        Reader { input, rules, shape, objects: Objects::default(), is_after_header: false, valueless: Some(Vec::new()) }
+        Reader {
+            input,
+            rules,
+            shape,
+            objects: Objects::default(),
+            is_in_export: false,
+            is_after_header: false,
+            valueless: Some(Vec::new()),
+        }
     }
 
     /// Reads the input to its end, or to its first fault.
     pub fn read(mut self) -> Result<(), ImportError> {
         while let Some(line) = self.input.next_part()? {
+            self.follow_marks(raftkv_wire::without_mark(&line))?;
             if self.input.line() <= self.rules.skip {
                 self.shape.add_skipped(&line);
             } else {
                 self.read_line(line.slice_ref(raftkv_wire::without_mark(&line)))?;
             }
         }
+        if self.is_in_export {
+            return self.input.refuse(END_MISSING);
+        }
         // Nobody lists one key without its value, so a single value is empty.
         if self.valueless.as_ref().is_some_and(|held| held.len() > 1) {
             return self.input.refuse(KEYS_ONLY);
         }
         self.emit_valueless()
+    }
+
+    /// Refuses a line that shows the cut of an export: a line without a line end, or the start of the next export.
+    fn follow_marks(&mut self, line: &[u8]) -> Result<(), ImportError> {
+        match Mark::in_line(line) {
+            Some(Mark::End) => self.is_in_export = false,
+            Some(Mark::Start) if !self.is_in_export => self.is_in_export = true,
+            None if !self.is_in_export || self.input.ending() != Ending::Missing => {}
+            Some(Mark::Start) | None => return self.input.refuse(END_MISSING),
+        }
+        Ok(())
     }
 
     fn read_line(&mut self, line: Bytes) -> Result<(), ImportError> {
@@ -105,8 +132,8 @@ impl Reader<'_> {
             let has_returns = raftkv_wire::check_returns(line).is_err();
             return if has_returns { self.input.refuse(CR_ALONE) } else { Err(ImportError::too_long(number)) };
         }
-        let (key, value) = match commands::read_put(line) {
-            Ok(Some(put)) => put,
+        let write = match commands::read_put(line) {
+            Ok(Some(write)) => write,
             Ok(None) => {
                 self.shape.add_other();
                 return Ok(());
@@ -116,16 +143,19 @@ impl Reader<'_> {
             }
             Err(error) => return Err(self.input.stop(error)),
         };
-        let verdict =
-            if ending == Ending::Missing { self.shape.assess(line, &key, &value) } else { InputCompleteness::Whole };
+        let verdict = if ending == Ending::Missing {
+            self.shape.assess(line, &write.key, &write.value)
+        } else {
+            InputCompleteness::Whole
+        };
         if verdict == InputCompleteness::Cut {
             return self.input.refuse(CUT_OR_UNENDED);
         }
-        self.shape.add_put(line, &key, &value);
-        let operation = self.rules.operation(key, value).map_err(|error| self.input.stop(error))?;
+        self.shape.add_put(line, &write.key, &write.value);
+        let write = self.rules.apply(write).map_err(|error| self.input.stop(error))?;
         self.emit_valueless()?;
         let position = InputPosition { line: number, skip: number };
-        self.input.push(Put { position, operation, may_be_cut: verdict == InputCompleteness::PerhapsCut })
+        self.input.push(Put { position, write, may_be_cut: verdict == InputCompleteness::PerhapsCut })
     }
 
     /// Most objects fill one line, and need no scanner.
@@ -189,14 +219,13 @@ impl Reader<'_> {
         let mut text = b"{".to_vec();
         scanner.take(b'{', self.input)?;
         let mut has_next = !scanner.take(b'}', self.input)?;
-        let mut has_key = false;
         while has_next {
             let name = scanner.value(self.input)?;
             if !scanner.take(b':', self.input)? {
                 return self.input.refuse("no valid JSON: a field needs a name in quotes and a colon");
             }
-            has_key |= name == b"\"key\"";
-            let value = if name == b"\"kvs\"" && !has_key && scanner.take(b'[', self.input)? {
+            let is_kvs = serde_json::from_slice::<String>(&name).is_ok_and(|name| is_same_name(&name, "kvs"));
+            let value = if is_kvs && scanner.take(b'[', self.input)? {
                 self.read_elements(scanner, Within::Kvs, skip)?;
                 b"[]".to_vec()
             } else {
@@ -221,10 +250,10 @@ impl Reader<'_> {
 
     fn take(&mut self, object: &Object<'_>, within: Within, position: InputPosition) -> Result<(), ImportError> {
         let stop = |error| ImportError::at(position.line, error);
-        let Entry { key, value } = self.objects.read(object, within).map_err(wrong).map_err(stop)?;
+        let Entry { key, value, ttl } = self.objects.read(object, within).map_err(wrong).map_err(stop)?;
         let has_value = value.is_some();
-        let operation = self.rules.operation(key, value.unwrap_or_default()).map_err(stop)?;
-        let put = Put { position, operation, may_be_cut: false };
+        let write = self.rules.apply(KeyWrite { key, value: value.unwrap_or_default(), ttl }).map_err(stop)?;
+        let put = Put { position, write, may_be_cut: false };
         if !has_value && let Some(held) = &mut self.valueless {
             held.push(put);
             return if held.len() > VALUELESS_MAX { self.input.refuse(KEYS_ONLY) } else { Ok(()) };

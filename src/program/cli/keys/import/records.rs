@@ -7,12 +7,13 @@ use std::vec::IntoIter;
 
 use bytes::Bytes;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
-use raftkv_api::{Error, Operation};
+use raftkv_api::Error;
 use raftkv_base::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use raftkv_client::Error::Refused;
 
 use super::cut::TextShape;
 use super::reader::{Reader, Rules};
+use super::write::KeyWrite;
 use super::{ImportError, wrong};
 use crate::input::lines;
 use crate::input::lines::{Ending, Lines, Wait};
@@ -36,7 +37,7 @@ pub struct InputPosition {
 
 pub struct Put {
     pub position: InputPosition,
-    pub operation: Operation,
+    pub write: KeyWrite,
     /// The input ends with this value, and may have been cut within it.
     pub may_be_cut: bool,
 }
@@ -170,7 +171,7 @@ impl Input {
         if let Some(invisible) = self.invisible_from(put.position.line) {
             invisible.warn_once();
         }
-        self.bytes += put.operation.cost_bytes();
+        self.bytes += put.write.as_put().cost_bytes();
         self.puts.push(put);
         if self.bytes >= BATCH_BYTES { self.send(None) } else { Ok(()) }
     }

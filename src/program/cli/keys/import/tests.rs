@@ -8,6 +8,7 @@ use raftkv_base::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 use super::objects::base64;
 use super::*;
+use crate::keys::export::marks::Mark;
 use crate::output::record_line;
 
 type KeyAndValue = (Vec<u8>, Vec<u8>);
@@ -40,8 +41,7 @@ fn puts(input: &[u8], rules: Rules) -> Result<Vec<Put>, String> {
 }
 
 fn key_and_value(put: Put) -> KeyAndValue {
-    let Operation::Put { key, value } = put.operation else { panic!("it is a put") };
-    (key.to_vec(), value.to_vec())
+    (put.write.key.to_vec(), put.write.value.to_vec())
 }
 
 fn all(input: impl AsRef<[u8]>) -> Result<Vec<KeyAndValue>, String> {
@@ -82,8 +82,13 @@ fn the_exports_of_consul_and_etcd_are_decoded_in_every_layout() {
         etcd(),
         format!("{:#}", parsed(&etcd())),
         format!("{HEADER}\n[{FOLDER},{PORT}]\n2\n"),
-        format!("[{FOLDER},{PORT}]"),
-        format!("{FOLDER}\n{PORT}\n"),
+        parsed(&etcd()).to_string(),
+        etcd().replace("kvs", "Kvs").replace("_rev", "Rev").replace("\"key", "\"Key"),
+        etcd().replace("\"version\"", "\"lease\":\"0\",\"version\""),
+        format!("{FOLDER}\n{PORT}\n").replace("_rev", "Rev"),
+        format!("[{FOLDER},{PORT}]").replace(":2,", ":\"2\",").replace(":3,", ":\"3\","),
+        CONSUL.replace("ODA4", "ODA4\\r\\n"),
+        CONSUL.replace("\"flags\"", "\"namespace\":\"shop\",\"Flags\""),
     ] {
         assert_eq!(all(&text), pairs(&[("app/", ""), ("app/port", "8080")]), "{text}");
     }
@@ -93,20 +98,79 @@ fn the_exports_of_consul_and_etcd_are_decoded_in_every_layout() {
 }
 
 #[test]
-fn plain_texts_with_the_same_fields_stay_plain_or_are_refused() {
-    let listed = r#"{"create_revision":1,"key":"app/port","mod_revision":1,"value":"8080","version":1}"#;
-    // "city" is valid base64 for a printable text.
-    let city = r#"{"create_revision":1,"key":"city","mod_revision":1,"value":"Oslo","version":1}"#;
-    assert_eq!(all(city), pairs(&[("city", "Oslo")]));
+fn an_object_that_has_no_format_or_two_formats_is_refused() {
     let sorted = serde_json::from_str::<serde_json::Value>(PORT).unwrap().to_string();
-    assert!(refused(&sorted).contains("may be"));
-    assert_eq!(all(listed), pairs(&[("app/port", "8080")]));
-    let [text, port] = ["a b", "8080"].map(|value| format!("{{\"key\":\"k\",\"flags\":0,\"value\":\"{value}\"}}\n"));
-    assert_eq!(all(format!("{text}{port}")), pairs(&[("k", "a b"), ("k", "8080")]));
-    for unclear in [format!("{port}{text}"), format!("[{text}]")] {
-        assert!(all(unclear).unwrap_err().contains("not base64"));
+    for (object, cause) in [
+        (PORT, "base64, and raftkv list"),
+        (&sorted, "base64, and raftkv list"),
+        // "city" and "Oslo" are valid base64.
+        (r#"{"create_revision":1,"key":"city","mod_revision":1,"value":"Oslo","version":1}"#, "raftkv list"),
+        (r#"{"key":"k","flags":0,"value":"a b"}"#, "not base64"),
+        (r#"{"key":"k","flags":["hot"],"value":"8080"}"#, "needs the fields"),
+        (r#"{"key":"k","value":"R0lG","base64":true}"#, r#"has ["base64", "key", "value"]"#),
+        (r#"{"key":"k","value":"R0lG","encoding":"base64"}"#, "encoding"),
+        (r#"{"key":"k","value":"v","db":1}"#, "db"),
+        (r#"{"key":"k","value":"v","ttl":30}"#, "needs the fields"),
+        (r#"{"key":"k","Key":"l","flags":0,"value":""}"#, "needs the fields"),
+        (r#"{"kvs":[{"key":"YQ==","value":"","ttl":30}]}"#, "needs the fields"),
+        (r#"{"header":{},"kvs":{"key":"YQ=="}}"#, "needs the fields"),
+    ] {
+        assert!(refused(object).contains(cause), "{object}: {}", refused(object));
     }
-    assert!(refused(r#"{"key":"app/port","create_revision":1,"mod_revision":1,"value":"8080"}"#).contains("may be"));
+}
+
+#[test]
+fn the_keys_of_two_key_spaces_are_not_merged() {
+    let entry = |space: &str| format!("{{{space}\"key\":\"k\",\"flags\":0,\"value\":\"\"}}\n");
+    for space in ["\"namespace\":\"test\",", "\"Partition\":\"test\","] {
+        let why = all(entry("") + &entry(space)).unwrap_err();
+        assert!(why.contains("its own --prefix") && why.contains("Some(2)"), "{why}");
+    }
+    assert_eq!(all(entry("") + &entry("\"namespace\":\"default\",")).unwrap().len(), 2);
+}
+
+#[test]
+fn a_lifetime_is_read_or_refused() {
+    for line in
+        ["TTL 2s PUT k v\n", r#"{"key":"k","ttl_ms":2000,"value":"v"}"#, r#"{"key":"k","value":"v","ttl_ms":"2000.0"}"#]
+    {
+        let ttl = puts(line.as_bytes(), Rules::default()).unwrap()[0].write.ttl;
+        assert_eq!(ttl, Some(Duration::from_secs(2)), "{line}");
+    }
+    for (line, cause) in [
+        ("TTL 2 PUT k v", "a number with a unit"),
+        ("LEASE 7 PUT k v", "only PUT"),
+        ("IF ABSENT TTL 2s PUT k v", "only PUT"),
+        (r#"{"key":"k","value":"v","ttl_ms":-1}"#, "leave it out"),
+        (r#"{"key":"k","value":"v","ttl_ms":0}"#, "leave it out"),
+        (&etcd().replace("\"value", "\"lease\":7,\"value"), "lease of etcd"),
+        (r#"[{"Key":"k","Flags":0,"Value":null,"Session":"adf4238a"}]"#, "session of Consul"),
+    ] {
+        assert!(refused(line).contains(cause), "{line}: {}", refused(line));
+    }
+}
+
+#[test]
+fn an_export_with_its_start_mark_needs_its_end_mark() {
+    let [start, end] = [Mark::Start, Mark::End].map(|mark| str::from_utf8(mark.line()).unwrap());
+    let lines = format!("{start}\nPUT a 1\nTTL 2s PUT b 22\n{end}\n");
+    let [start, end] = [Mark::Start, Mark::End].map(|mark| str::from_utf8(mark.after_object()).unwrap());
+    let objects = format!("{{\"key\":\"a\",\"value\":1}}{start}\n{{\"key\":\"b\",\"value\":22}}{end}\n");
+    for whole in [lines, objects] {
+        let first_line_bytes = whole.find('\n').unwrap() + 1;
+        for length in first_line_bytes..whole.len() - 1 {
+            for skip in [0, 1] {
+                let read = puts(&whole.as_bytes()[..length], Rules { skip, ..Rules::default() });
+                assert!(read.is_err_and(|why| why.contains("lacks its end")), "{:?}", &whole[..length]);
+            }
+        }
+        assert!(all(format!("{}{whole}", &whole[..first_line_bytes])).unwrap_err().contains("lacks its end"));
+        let trimmed: String = whole.lines().map(|line| format!("{}\n", line.trim_end())).collect();
+        for text in [&whole, &trimmed, &whole.replace('\n', "\r\n"), &format!("\u{feff}{whole}")] {
+            assert_eq!(all(text), pairs(&[("a", "1"), ("b", "22")]), "{text:?}");
+        }
+        assert_eq!(all(format!("{whole}PUT c 3\n{whole}")).unwrap().len(), 5);
+    }
 }
 
 #[test]
@@ -114,7 +178,7 @@ fn a_part_of_the_data_of_etcd_is_refused() {
     assert!(refused(&etcd().replace("\"count", "\"more\":true,\"count")).contains("--limit"));
     assert!(refused(&format!("{HEADER}\n[{PORT}]\ntrue\n2")).contains("--limit"));
     assert!(refused(&etcd().replace(",\"value\":\"ODA4MA==\"", "")).contains("--keys-only"));
-    assert_eq!(all(FOLDER), pairs(&[("app/", "")]));
+    assert_eq!(all(format!("{{\"kvs\":[{FOLDER}]}}")), pairs(&[("app/", "")]));
 }
 
 #[test]
@@ -220,7 +284,7 @@ fn an_invisible_character_is_named_with_its_line_and_is_stored_where_it_is_valid
 fn objects_of_other_systems_are_stored() {
     for (line, value) in [
         (r#"{"key":"k","value":"v"}"#, &b"v"[..]),
-        (r#" { "value" : "v", "ttl": -1, "key": "k", "tags": {"value": 1} } "#, b"v"),
+        (r#" { "value" : "v", "ttl_ms": null, "key": "k" } "#, b"v"),
         (r#"{"key":"k","value":""}"#, b""),
         (r#"{"key":"k","value":"\u00e9\n\ud83d\ude00"}"#, "é\n😀".as_bytes()),
         (r#"{"key":{"hex":"6B"},"value":{"hex":"00ff"}}"#, b"\0\xff"),
@@ -349,6 +413,7 @@ fn base64_is_read_in_both_alphabets() {
         ("", &b""[..]),
         ("Zg==", b"f"),
         ("Zm8", b"fo"),
+        ("Zm\r\n8=\n", b"fo"),
         ("Zm9v", b"foo"),
         ("Zm9vYmE=", b"fooba"),
         ("+/-_", b"\xfb\xff\xbf"),

@@ -1,31 +1,38 @@
 //! `raftkv export`: writes keys and values as text, as of one moment. `folder::export` writes them as files.
 //!
 //! Each line stores one key: as a `PUT` command, which `raftkv import`, `raftkv client` and every node accept, or as an
-//! object with `--json`. The records come from an image of one node, from a scan, or from a backup file.
+//! object with `--json`.
 //!
-//! If the export fails half-way, its last line in a stream is an error (`ERR ...`, or an object with `error`). No reader
-//! accepts this line, so `raftkv export | raftkv import` does not take a part of the data for all of it. A killed export
-//! can't write that line. So each write stops short of a line end, and the import sees a cut line.
+//! | file | content |
+//! |---|---|
+//! | `source` | collects the keys with their TTLs, from a cluster or a backup |
+//! | `marks` | the start and the end of the text |
+//!
+//! If the export fails, its last line in a stream is an error (`ERR ...`, or an object with `error`), which no reader accepts. A
+//! killed export can't write that line. So each write stops short of a line end, for the readers that don't know the marks.
+
+pub(crate) mod marks;
+pub(crate) mod source;
 
 use std::ffi::OsString;
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use bytes::BytesMut;
 use clap::Args;
 use raftkv_api as api;
-use raftkv_api::{ErrorCode, KeyRange, RecordParts, Scan};
+use raftkv_api::ErrorCode;
 use raftkv_backup::BackupFile;
 use raftkv_backup::new_file::{IfExists, NewFile};
 use raftkv_base::{Revision, counted};
-use raftkv_client::{Client, Error};
-use raftkv_disk::records_of_chunk;
+use raftkv_client::Error;
 use raftkv_wire::Quotes;
 use rustix::fs::{FileType, fstat};
 use serde_json::json;
 
-use crate::access::own;
+use self::marks::Mark;
+use self::source::{ExportedKey, ExportedKeys, SourceError};
 use crate::arguments::client::{PrefixFlag, TransferArgs};
 use crate::backup::file::{Refusal, open_backup};
 use crate::backup::key_args::KeyArgs;
@@ -33,17 +40,20 @@ use crate::failure::{Failure, run_interruptible};
 use crate::folder::export::{ExportedFiles, FolderExport};
 use crate::input::interrupt::Interrupt;
 use crate::output::destination::{self, Destination};
-use crate::output::progress::{Progress, Waiting};
+use crate::output::progress::Progress;
 use crate::output::readable::Style;
 use crate::output::{Format, emit, print_error};
 use crate::when::When;
 use crate::{Exit, output};
 
+/// The lines are written when they have this size.
+const WRITE_BYTES: usize = 64 * 1024;
+
 /// Writes all keys and values as text or as files, as of one moment
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Each line is a command: PUT key value. raftkv import, raftkv client and netcat read these lines. The export omits \
-the writes that arrive while it runs.
+Each line is a command: PUT key value. A key with a TTL or lease gets the time that it has left: TTL 2500ms PUT key \
+value. raftkv import, raftkv client and netcat read these lines. The export omits the writes that arrive while it runs.
 
 Examples:
   raftkv export > data.txt
@@ -65,8 +75,8 @@ pub struct ExportArgs {
     #[command(flatten)]
     _prefix_flag: PrefixFlag,
 
-    /// Write each key as a line of JSON: {"key": "...", "value": "..."}. Bytes that are not UTF-8 appear as {"hex":
-    /// "..."}
+    /// Write each key as a line of JSON: {"key": "...", "value": "..."}, with "ttl_ms" if it expires. Bytes that are
+    /// not UTF-8 appear as {"hex": "..."}
     #[arg(long)]
     json: bool,
 
@@ -116,9 +126,12 @@ enum ExportError {
     Sink(io::Error),
 }
 
-impl From<Error> for ExportError {
-    fn from(error: Error) -> ExportError {
-        ExportError::Source(error)
+impl From<SourceError> for ExportError {
+    fn from(error: SourceError) -> ExportError {
+        match error {
+            SourceError::Cluster(error) => ExportError::Source(error),
+            SourceError::File(refusal) => refusal.into(),
+        }
     }
 }
 
@@ -195,13 +208,14 @@ fn export(
     // A bar would disturb a pager, or the text itself on a terminal.
     let is_file = || fstat(io::stdout()).is_ok_and(|found| FileType::from_raw_mode(found.st_mode).is_file());
     let has_bar = !destination.is_terminal() && (!destination.is_stdout() || is_file());
-    let mut text = Text::new(&mut file, args.json);
-    let exported = text.write_all(args, backup, interrupt, has_bar.then(|| Progress::new("export")));
+    let mut text = Text::new(&mut file, if args.json { Format::Json } else { Format::Text });
+    let collected = collect(args, backup, interrupt, has_bar.then(|| Progress::new("export")));
+    let exported = collected.and_then(|keys| text.write_all(keys));
     let revision = match exported {
         Ok(revision) => revision,
         Err(ExportError::Sink(error)) => return unwritten(&error, destination),
         Err(ExportError::Source(error)) if destination.is_stream() => {
-            text.end_with(&error, if args.json { Format::Json } else { Format::Text });
+            text.end_with(&error);
             // With both streams in one file, the last line has the reason.
             if text.keys == 0 && matches!(error, Error::Refused(_)) {
                 print_error(&why(&error));
@@ -230,6 +244,19 @@ fn export(
     Exit::Done
 }
 
+fn collect(
+    args: &ExportArgs,
+    backup: Option<Opened>,
+    interrupt: &Interrupt,
+    progress: Option<Progress>,
+) -> Result<ExportedKeys, ExportError> {
+    let prefix = args.prefix.as_bytes();
+    Ok(match backup {
+        None => ExportedKeys::from_cluster(&mut args.servers.client(interrupt), prefix, progress)?,
+        Some(backup) => ExportedKeys::from_backup(backup?, prefix, progress)?,
+    })
+}
+
 /// A reader of standard output may close the pipe, as `head` does.
 fn unwritten(error: &io::Error, destination: &Destination) -> Exit {
     if error.kind() == ErrorKind::BrokenPipe && destination.is_stdout() { Exit::Done } else { refused(error) }
@@ -254,139 +281,77 @@ fn report(args: &ExportArgs, destination: &Destination, keys: u64, bytes: u64, r
     output::confirm(emit(&line), &sentence)
 }
 
-/// Writes records as lines.
+/// Writes keys as lines.
 struct Text<'a> {
     sink: &'a mut dyn Write,
-    /// Appends a key and its value as a line.
-    write_line: fn(&[u8], &[u8], &mut BytesMut),
+    format: Format,
     /// Lines that are not written yet.
     lines: BytesMut,
-    /// So many bytes of the last line wait for the next write: its LF, and the brace of an object.
-    held_bytes: usize,
     keys: u64,
     bytes: u64,
 }
 
 impl Text<'_> {
-    fn new(sink: &mut dyn Write, json: bool) -> Text<'_> {
-        let write_line = if json { output::record_line } else { raftkv_wire::write_put };
-        let held_bytes = if json { 2 } else { 1 };
-        Text { sink, write_line, lines: BytesMut::new(), held_bytes, keys: 0, bytes: 0 }
+    fn new(sink: &mut dyn Write, format: Format) -> Text<'_> {
+        Text { sink, format, lines: BytesMut::new(), keys: 0, bytes: 0 }
     }
 
     /// Writes all lines, and returns the revision of the data.
-    fn write_all(
-        &mut self,
-        args: &ExportArgs,
-        backup: Option<Opened>,
-        interrupt: &Interrupt,
-        progress: Option<Progress>,
-    ) -> Result<Revision, ExportError> {
-        let prefix = args.prefix.clone().into_vec();
-        let revision = match backup {
-            None => self.write_cluster(args, interrupt, prefix, progress)?,
-            Some(backup) => self.write_backup(backup?, interrupt, &prefix, progress)?,
-        };
+    fn write_all(&mut self, mut keys: ExportedKeys) -> Result<Revision, ExportError> {
+        while let Some(key) = keys.next() {
+            let start = (self.keys == 0).then_some(Mark::Start);
+            let end = (keys.left == 0).then_some(Mark::End);
+            self.add(&key?, start, end);
+            if self.lines.len() >= WRITE_BYTES {
+                self.flush()?;
+            }
+        }
         self.write(self.lines.len())?;
-        Ok(revision)
+        Ok(keys.revision)
     }
 
     /// Completes the last line, and adds a line that no reader accepts.
-    fn end_with(&mut self, error: &Error, format: Format) {
-        self.lines.extend_from_slice(&output::failure(error, format));
+    fn end_with(&mut self, error: &Error) {
+        self.lines.extend_from_slice(&output::failure(error, self.format));
         // The first error is the one to report.
         let _ = self.write(self.lines.len());
     }
 
-    fn write_cluster(
-        &mut self,
-        args: &ExportArgs,
-        interrupt: &Interrupt,
-        prefix: Vec<u8>,
-        mut progress: Option<Progress>,
-    ) -> Result<Revision, ExportError> {
-        let is_part = !prefix.is_empty();
-        let mut client = args.servers.client(interrupt);
-        let waiting = Waiting::new(&client);
-        if own::lacks_right_to_images(&mut client)? {
-            drop(waiting);
-            return self.write_scan(&mut client, &prefix);
-        }
-        let begun = client.image(prefix.clone());
-        drop(waiting);
-        let mut image = match begun {
-            Err(error) if error.is(ErrorCode::PermissionDenied) => return self.write_scan(&mut client, &prefix),
-            begun => begun?,
-        };
-        let (mut number, mut done) = (0, 0);
-        while let Some(chunk) = image.next_chunk()? {
-            let read = records_of_chunk(&chunk, number, |record| self.add(record));
-            read.map_err(|why| Error::BadAnswer { address: image.address().to_string(), why })?;
-            self.flush()?;
-            number += 1;
-            done += chunk.len() as u64;
-            if let Some(progress) = &mut progress {
-                progress.at(done, image.bytes());
-            }
-        }
-        let revision = image.revision();
-        // Lets an older node forget the image, too. It would take a confirmed image of all keys for a backup.
-        if is_part {
-            let _ = image.confirm();
-        }
-        Ok(revision)
-    }
-
-    /// For a user without the role backup. It fails if the history drops the revision of the first page before the last one.
-    fn write_scan(&mut self, client: &mut Client, prefix: &[u8]) -> Result<Revision, ExportError> {
-        let mut revision = Revision::ZERO;
-        for page in client.scan(Scan::pairs(KeyRange::prefix(prefix)), None) {
-            let (read_at, page) = page?;
-            revision = read_at;
-            page.pairs.iter().for_each(|(key, found)| self.add_pair(key, &found.value));
-            self.flush()?;
-        }
-        Ok(revision)
-    }
-
-    fn write_backup(
-        &mut self,
-        BackupFile { name, bytes, mut image, .. }: BackupFile,
-        interrupt: &Interrupt,
-        prefix: &[u8],
-        mut progress: Option<Progress>,
-    ) -> Result<Revision, ExportError> {
-        loop {
-            let add = |record: RecordParts<'_>| {
-                if record.key.starts_with(prefix) {
-                    self.add(record);
-                }
-            };
-            let is_more = image.next(add).map_err(|error| Refusal::new(&name, error))?;
-            self.flush()?;
-            if interrupt.is_set() {
-                return Err(Error::Interrupted.into());
-            }
-            if let Some(progress) = &mut progress {
-                progress.at(image.bytes_read(), bytes);
-            }
-            if !is_more {
-                return Ok(image.about().revision);
-            }
-        }
-    }
-
-    fn add(&mut self, record: RecordParts<'_>) {
-        self.add_pair(record.key, record.value);
-    }
-
-    fn add_pair(&mut self, key: &[u8], value: &[u8]) {
+    fn add(&mut self, key: &ExportedKey, start: Option<Mark>, end: Option<Mark>) {
         self.keys += 1;
-        (self.write_line)(key, value, &mut self.lines);
+        if self.format == Format::Json {
+            // A single object needs no marks, because its brace ends it.
+            return self.add_object(key, start.xor(end));
+        }
+        self.add_mark_line(start);
+        if let Some(ttl) = key.ttl {
+            self.lines.extend_from_slice(format!("TTL {}ms ", ttl.as_millis()).as_bytes());
+        }
+        raftkv_wire::write_put(&key.key, &key.value, &mut self.lines);
+        self.add_mark_line(end);
     }
 
+    fn add_mark_line(&mut self, mark: Option<Mark>) {
+        if let Some(mark) = mark {
+            self.lines.extend([mark.line(), b"\n"].concat());
+        }
+    }
+
+    fn add_object(&mut self, ExportedKey { key, value, ttl }: &ExportedKey, mark: Option<Mark>) {
+        output::record_line(key, value, &mut self.lines);
+        self.lines.truncate(self.lines.len() - b"}\n".len());
+        if let Some(ttl) = ttl {
+            self.lines.extend_from_slice(format!(",\"ttl_ms\":{}", ttl.as_millis()).as_bytes());
+        }
+        for ending in [b"}", mark.map(Mark::after_object).unwrap_or_default(), b"\n"] {
+            self.lines.extend_from_slice(ending);
+        }
+    }
+
+    /// The end of the last line waits for the next write: its LF, and the brace of an object.
     fn flush(&mut self) -> Result<(), ExportError> {
-        self.write(self.lines.len().saturating_sub(self.held_bytes))
+        let held_bytes = if self.format == Format::Json { 2 } else { 1 };
+        self.write(self.lines.len().saturating_sub(held_bytes))
     }
 
     fn write(&mut self, bytes: usize) -> Result<(), ExportError> {
@@ -401,10 +366,10 @@ mod tests {
 
     #[test]
     fn a_killed_export_does_not_end_with_a_whole_line() {
-        for (json, expected) in [(false, "PUT a 1"), (true, r#"{"key":"a","value":"1""#)] {
+        for (format, expected) in [(Format::Text, "PUT a 1"), (Format::Json, r#"{"key":"a","value":"1""#)] {
             let mut written = Vec::new();
-            let mut text = Text::new(&mut written, json);
-            (text.write_line)(b"a", b"1", &mut text.lines);
+            let mut text = Text::new(&mut written, format);
+            text.add(&ExportedKey { key: b"a".into(), value: b"1".into(), ttl: None }, None, None);
             assert!(text.flush().is_ok() && text.flush().is_ok());
             assert_eq!(written, expected.as_bytes());
         }
