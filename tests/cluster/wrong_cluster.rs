@@ -118,7 +118,7 @@ fn a_plain_hello_stops_no_node_with_tls() {
 #[test]
 fn one_backup_on_three_nodes_that_name_each_other_stops_all_three() {
     let mut site = Site::prepare(3).start(&[]);
-    site.succeed("raftkv put k v; raftkv backup saved");
+    site.succeed("raftkv put k v; raftkv backup ./saved");
     for node in 1..=3 {
         lose_volume(&mut site.cluster, node);
         site.succeed(&format!("raftkv restore saved --id {node} --data-dir node{node}"));
@@ -135,7 +135,7 @@ fn old_nodes_stop_no_restored_or_recovered_cluster() {
     let restore = "rm -r node1; raftkv restore saved --data-dir node1 --address $NODE";
     for renew in [restore, "raftkv recover --new-cluster --yes --data-dir node1"] {
         let mut site = grown_from_one(Site::prepare(1));
-        site.succeed("raftkv backup saved");
+        site.succeed("raftkv backup ./saved");
         (1..=3).for_each(|node| site.cluster.kill(node));
         site.succeed(renew);
         let refusals = site.cluster.log(1).matches("node 1 has no peer 2").count();
@@ -212,7 +212,7 @@ fn a_client_refuses_a_wrong_cluster_that_has_grown_beside_a_survivor() {
 #[test]
 fn a_restored_node_whose_options_name_the_running_old_cluster_stops() {
     let mut site = Site::prepare(3).start(&[]);
-    site.succeed("raftkv put k v; raftkv backup saved");
+    site.succeed("raftkv put k v; raftkv backup ./saved");
     lose_volume(&mut site.cluster, 1);
     site.succeed("raftkv restore saved --data-dir node1 --address $NODE");
     site.cluster.spawn(1);

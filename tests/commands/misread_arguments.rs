@@ -22,13 +22,14 @@ fn only_a_plain_option_asks_for_help() {
 #[test]
 fn a_guessed_subcommand_of_backup_makes_no_backup() {
     let site = one_node();
-    for word in ["status", "list", "show", "verify", "restore", "help", "Status"] {
+    for word in ["status", "list", "show", "verify", "restore", "help", "Status", "ls", "prune", "list-all"] {
         for further in ["", "--force", "monday.backup"] {
             site.expect(&format!("raftkv backup {word} {further}"), 2, &format!("use ./{word}"));
         }
         assert!(!site.path(word).exists(), "{word}");
     }
     site.expect("raftkv backup ./status && raftkv verify status", 0, "intact");
+    site.succeed("raftkv backup ls.backup; raftkv backup backup-2026-12-24");
 }
 
 #[test]

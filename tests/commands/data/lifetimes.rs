@@ -24,7 +24,7 @@ fn hours_left(site: &Site, prefix: &str) -> [Option<u64>; 3] {
 #[test]
 fn each_kind_of_export_carries_the_time_that_a_key_has_left() {
     let site = site();
-    site.succeed("raftkv backup saved");
+    site.succeed("raftkv backup ./saved");
     let copies = [
         "raftkv export | raftkv import --strip a/",
         "raftkv export a/ | raftkv import --strip a/",

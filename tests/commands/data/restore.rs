@@ -108,7 +108,7 @@ fn a_cluster_that_has_lost_every_disk_comes_back_from_its_backup() {
 fn a_backup_may_end_with_its_sha_256() {
     let site = common::site::Site::prepare(1).start(&[]);
     write_all(&mut site.cluster.client());
-    let sum = site.succeed("raftkv backup plain > /dev/null; sha256sum plain");
+    let sum = site.succeed("raftkv backup ./plain > /dev/null; sha256sum plain");
     let hash = (0..32).map(|byte| u8::from_str_radix(&sum[2 * byte..][..2], 16).expect("it is hexadecimal"));
     let mut bytes = fs::read(site.path("plain")).expect("the backup is there");
     bytes.extend(hash);

@@ -85,7 +85,7 @@ fn a_user_stays_in_its_home_and_etcd_can_remove_it_for_good() {
     }
     let mut site = Site::prepare(1).start(&[]);
     site.succeed(&at(&site.http(1), &format!("{USERS}{SAVE_AND_RESTORE}")));
-    site.succeed("raftkv backup --format etcd --from default.etcd/member/snap/db again; cmp snapshot again");
+    site.succeed("raftkv backup --format etcd --from default.etcd/member/snap/db ./again; cmp snapshot again");
 
     let (_etcd, address) = start_etcd(&site, &[]);
     site.expect(&at(&address, "etcdctl --user ada:secret get ada/timed -w json"), 0, "\"lease\":");
@@ -107,17 +107,19 @@ fn a_user_stays_in_its_home_and_etcd_can_remove_it_for_good() {
 fn the_backup_command_writes_the_format_from_a_cluster_and_from_an_encrypted_backup() {
     let site = Site::prepare(1).start(&[]);
     site.succeed("raftkv put --ttl 1h greeting hello; umask 077; printf '0123456789abcdef%.0s' 1 2 3 4 > key");
-    site.expect("raftkv backup --format etcd direct", 0, "share new leases");
+    site.expect("raftkv backup --format etcd ./direct", 0, "share new leases");
     site.expect("raftkv verify --json direct", 0, "\"cluster_id\":");
     site.expect("raftkv backup --format etcd - | raftkv export --from -", 0, "hello");
-    site.succeed("raftkv backup --key-file key secret; raftkv backup --format etcd --from secret --key-file key plain");
+    site.succeed(
+        "raftkv backup --key-file key ./secret; raftkv backup --format etcd --from secret --key-file key ./plain",
+    );
     site.expect("cat plain | raftkv restore - --data-dir new", 0, "1 key restored");
 
-    site.expect("export RAFTKV_KEY_FILE=key; raftkv backup --format etcd refused", 2, "has no encryption");
-    site.expect("raftkv backup --from plain refused", 2, "needs --format etcd");
-    site.expect("raftkv backup --format etcd --from secret refused", 1, "is encrypted");
+    site.expect("export RAFTKV_KEY_FILE=key; raftkv backup --format etcd ./refused", 2, "has no encryption");
+    site.expect("raftkv backup --from plain ./refused", 2, "needs --format etcd");
+    site.expect("raftkv backup --format etcd --from secret ./refused", 1, "is encrypted");
     site.expect(
-        "raftkv backup whole; head -c 9000 whole | raftkv backup --format etcd --from - refused",
+        "raftkv backup ./whole; head -c 9000 whole | raftkv backup --format etcd --from - ./refused",
         1,
         "ends early",
     );

@@ -63,7 +63,7 @@ fn the_prefix_confines_each_command_and_outlasts_a_restart() {
     let mut redis = Redis::to(&site.cluster.address(1));
     redis.expect("FLUSHALL;SELECT 3;DBSIZE", ":0");
     assert!(!site.cluster.log(1).contains("asks to flush"));
-    site.succeed("raftkv backup copy; raftkv verify copy; raftkv redis prefix --remove");
+    site.succeed("raftkv backup ./copy; raftkv verify copy; raftkv redis prefix --remove");
     redis.send("SET unmarked 1").unwrap();
     redis.await_end();
     Redis::to(&site.cluster.address(1)).expect("KEYS *", "*1 $registry");

@@ -112,7 +112,7 @@ fn the_variables_of_kubernetes_and_of_hooks_cause_no_warning() {
     let of_others = "RAFTKV_SERVICE_HOST=127.0.0.1 RAFTKV_SERVICE_PORT=1 RAFTKV_SERVICE_PORT_HTTP=2 RAFTKV_PORT=tcp://127.0.0.1:1 \
         RAFTKV_PORT_1_TCP=tcp://127.0.0.1:1 RAFTKV_PORT_1_TCP_ADDR=127.0.0.1 RAFTKV_NODE_PORT_1_TCP_PROTO=tcp RAFTKV_PID=7 \
         RAFTKV_KEY=a RAFTKV_KEY_HEX=61 RAFTKV_EVENT=PUT RAFTKV_REVISION=3 RAFTKV_LEASE=4 RAFTKV_FENCING=5 RAFTKV_NODE_ID=1";
-    for command in ["config check", "get k", "backup c"] {
+    for command in ["config check", "get k", "backup ./c"] {
         let said = site.succeed(&format!("{of_others} raftkv {command}"));
         assert!(!said.contains("RAFTKV_") || !said.contains("warning"), "{said}");
     }

@@ -24,7 +24,7 @@ fn all_protocols_work_inside_tls_and_a_new_node_joins() {
         ("echo 'PUT a 1' | raftkv client", "OK"),
         ("unset RAFTKV_CERTS; raftkv lock --certs certs/client l -- sh -c 'cd / && $RAFTKV get a'", "1"),
         ("raftkv watch a --from 1 --limit 1", "2 PUT a 1"),
-        ("raftkv backup b && raftkv member list && raftkv support s.tar.gz && raftkv scrub", ""),
+        ("raftkv backup ./b && raftkv member list && raftkv support s.tar.gz && raftkv scrub", ""),
         ("curl $AS_CLIENT https://$HTTP/v1/kv/large | wc -c", "1048576"),
         (
             "cd certs/client; printf 'GET a\\nQUIT\\n' | openssl s_client -quiet -verify_return_error -x509_strict -connect $NODE -CAfile ca.pem -cert cert.pem -key key.pem",

@@ -273,7 +273,7 @@ fn a_flat_directory_without_its_fence_stops_only_if_it_has_run_as_etcd() {
     let mut member = Member::new("one");
     member.start();
     put(&member, "kept");
-    shell(&member, &format!("{RAFTKV} backup backup --server {} >/dev/null 2>&1", member.peer_address()));
+    shell(&member, &format!("{RAFTKV} backup ./backup --server {} >/dev/null 2>&1", member.peer_address()));
     member.stop();
     shell(&member, &format!("{FLATTEN}; rm member"));
     let log = member.refusal();

@@ -180,7 +180,7 @@ fn a_new_member_joins_after_an_update_although_the_log_begins_with_a_dead_url_of
 fn a_new_member_joins_after_the_only_member_has_moved_and_was_updated_afterwards() {
     require!("etcdctl");
     let [source] = running();
-    raftkv(&source, "backup file");
+    raftkv(&source, "backup ./file");
     let mut restored = Member::new("restored");
     fs::copy(source.dir().join("file"), restored.dir().join("file")).unwrap();
     raftkv(&restored, &format!("restore file --data-dir data --address {}", free_address()));
@@ -321,7 +321,7 @@ fn a_forced_cluster_forms_once_and_only_after_the_other_voters_have_stopped() {
 fn a_restored_directory_keeps_its_id_and_a_second_copy_in_the_same_initial_cluster_serves_nothing() {
     require!("etcdctl");
     let [source] = running();
-    raftkv(&source, "backup file");
+    raftkv(&source, "backup ./file");
     let mut copies = members(2);
     for copy in &copies {
         fs::copy(source.dir().join("file"), copy.dir().join("file")).unwrap();

@@ -69,7 +69,7 @@ raftkv manual backups explains the service, encryption, and how to restore.
 Exit status: 0 the backup is complete and durable, 1 it can't be written, 3 no node can provide it. With --every or \
 --follow: 0 the service was stopped by a signal, 1 it can't start or log in.")]
 pub struct BackupArgs {
-    /// The new file. `-` writes to standard output
+    /// The new file. A plain word needs an ending or a folder, as in monday.backup or ./monday. `-` writes to standard output
     #[arg(required_unless_present = "service", conflicts_with = "service")]
     #[arg(value_parser = PathBufValueParser::new().try_map(refuse_command_word))]
     file: Option<PathBuf>,
@@ -150,21 +150,23 @@ impl BackupArgs {
 
 /// A person who guesses a subcommand would write all data to a file with that name, and make the last backup look fresh.
 fn refuse_command_word(file: PathBuf) -> Result<PathBuf, String> {
+    // A scheduled job may replace its file with --force, or write into a named pipe. Without --force, no file is replaced.
+    if file.exists() {
+        return Ok(file);
+    }
     file.to_str().and_then(about_command_word).map_or(Ok(file), Err)
 }
 
-/// The advice for a word that looks like a subcommand.
+/// The advice for a word that could be a subcommand: it has only letters, and perhaps hyphens between them.
 pub fn about_command_word(word: &str) -> Option<String> {
     let word = word.trim();
-    let advice = match word.to_ascii_lowercase().as_str() {
-        "status" => "raftkv status shows the age of the last backup",
-        "list" | "show" => "raftkv verify BACKUP describes a file or a directory of backups",
-        "verify" => "use raftkv verify BACKUP",
-        "restore" => "use raftkv restore BACKUP --data-dir DIR",
-        "help" => "use raftkv help backup",
-        _ => return None,
-    };
-    Some(format!("raftkv backup has no subcommands; {advice}; to write a file with this name, use ./{word}"))
+    let is_word = word.split('-').all(|part| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_alphabetic()));
+    is_word.then(|| {
+        format!(
+            "raftkv backup has no subcommands; raftkv status shows the last backup, and raftkv verify and raftkv restore read one; \
+             to write a file with this name, use ./{word}"
+        )
+    })
 }
 
 fn interval(text: &str) -> Result<Duration, String> {

@@ -120,7 +120,7 @@ fn each_command_in_the_tables_exists_with_its_options() {
         let names = ["TIME", "AMOUNT", "LEASE", "ID", "SHELL"];
         let mut typed = Typed::parse(&words("500 1 1 1 bash"));
         let command = fill(template, &names, &mut typed).words.join(" ");
-        assert_parses(&mut parser, &command.replace("WHEN", "1").replace("ID", "1"));
+        assert_parses(&mut parser, &command.replace("WHEN", "1").replace("ID", "1").replace("FILE", "a.db"));
     }
 }
 

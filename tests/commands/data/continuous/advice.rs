@@ -39,7 +39,7 @@ fn the_advice_keeps_the_last_changes_of_users_and_an_earlier_moment_names_them()
 fn a_newer_cluster_causes_a_warning_and_raises_the_first_revision() {
     const SEEN: u64 = 7_000_000_000_000_000;
     let mut site = site(1);
-    site.succeed("raftkv backup empty");
+    site.succeed("raftkv backup ./empty");
     let service = Service::start(&site, "");
     service.await_bases(1);
     await_stored(&site, "", count(&mut site.cluster.client(), 1..=3));

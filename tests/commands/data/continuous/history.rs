@@ -3,7 +3,7 @@
 use super::damage::{changes_after, with_three_bases};
 use super::*;
 
-const HISTORY: &str = "raftkv history n --from-backup backup";
+const HISTORY: &str = "raftkv history n --from-backup ./backup";
 
 /// The values of one field, with `gap` for each gap.
 fn column(output: &str, field: &str) -> Vec<String> {
@@ -34,7 +34,7 @@ fn the_backup_names_the_authors_that_the_cluster_has_forgotten() {
     assert_eq!(column(&found, "user"), ["ada"; 3]);
     assert_eq!(column(&found, "value"), ["3", "null", "1"]);
     site.expect("raftkv history nothing --from-backup backup", 0, "the backup has no version of this key");
-    site.expect("raftkv backup file; raftkv history n --from-backup file", 0, "(unknown)  PUT 3");
+    site.expect("raftkv backup ./file; raftkv history n --from-backup file", 0, "(unknown)  PUT 3");
 }
 
 #[test]

@@ -172,7 +172,7 @@ fn a_date_gives_the_state_before_the_first_later_write() {
     site.expect(&restore(&date(last_ms + 1)), 1, "the latest moment is revision 4 (");
     site.expect(&restore("--to 5"), 1, "can't restore revision 5; the latest moment is revision 4 (");
     site.expect(&restore("--to 2020-01-01"), 1, "the earliest moment is revision 0 (");
-    site.expect("raftkv backup one; raftkv restore one --data-dir new --to 1", 1, "has only one moment");
+    site.expect("raftkv backup ./one; raftkv restore one --data-dir new --to 1", 1, "has only one moment");
     site.expect("raftkv verify backup/*.base", 1, "name its directory");
     site.expect(&restore(&date(last_ms)), 0, "1 key restored as of revision 4 (");
 }

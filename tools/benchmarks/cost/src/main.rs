@@ -178,7 +178,7 @@ impl Counter {
         self.send_load(load, &nodes, |_| Ok(()))?;
         // The commands would need credentials.
         if !matches!(load.setting, Setting::AsUser | Setting::Encrypted) {
-            for command in [&["snapshot"][..], &["scrub"], &["backup", "backup"]] {
+            for command in [&["snapshot"][..], &["scrub"], &["backup", "./backup"]] {
                 nodes.ask(&self.program, command)?;
             }
             nodes.stop_all()?;
