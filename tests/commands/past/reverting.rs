@@ -126,11 +126,37 @@ fn a_revert_keeps_lifetimes_and_names_the_keys_that_it_cannot_bring_back() {
     let said = expect(&cluster, &format!("revert  --to {to} --yes"), 6);
     assert_has(
         &said,
-        &["leave  ended: its lease has ended", "leave  over: its lifetime is over", "Reverted 2 keys, and left 2"],
+        &["leave  ended: its lease has ended", "leave  over: its lifetime is over", "Reverted 1 key, and left 3"],
     );
+    expect(&cluster, &format!("revert live --exact --to {to} --yes"), 0);
     assert_eq!(expect(&cluster, "list", 0), "live\ntimed\n");
     assert_eq!(client.key_time_left("live").unwrap().unwrap().lease, Some(live));
     assert!(client.key_time_left("timed").unwrap().unwrap().time < hour);
+}
+
+#[test]
+fn a_revert_neither_gives_nor_takes_a_key_of_a_live_lease_unless_the_user_names_it() {
+    let cluster = Processes::start(1);
+    let mut client = cluster.client();
+    let [one, two] = [0; 2].map(|_| client.grant_lease(Duration::from_secs(3600)).unwrap());
+    let leased = |lease, key: &str, value: &str| format!("LEASE {lease} PUT p/{key} {value}\n");
+    write(&cluster, &["released", "passed", "kept"].map(|key| leased(one, key, "old")).concat());
+    write(&cluster, "PUT p/attached old\n");
+    let to = revision(&mut client);
+    expect(&cluster, "backup old.backup", 0);
+    write(&cluster, &["acquired", "passed", "attached"].map(|key| leased(two, key, "new")).concat());
+    write(&cluster, &format!("DELETE p/released\n{}", leased(one, "kept", "new")));
+
+    for source in [format!("--to {to}"), "--from-backup old.backup".to_string()] {
+        let said = objects(&expect(&cluster, &format!("revert p/ {source} --yes --json"), 6));
+        let skipped =
+            Vec::from_iter(said.iter().filter(|line| line["left_alone"] == "live_lease").map(|line| &line["key"]));
+        assert_eq!(skipped, ["p/acquired", "p/attached", "p/passed", "p/released"]);
+        let values = "p/acquired new\np/attached new\np/kept old\np/passed new\n";
+        assert_eq!(expect(&cluster, "list p/ --values", 0), values);
+    }
+    expect(&cluster, &format!("revert p/acquired --exact --to {to} --yes"), 0);
+    assert_eq!(client.get("p/acquired").unwrap(), None);
 }
 
 #[test]
@@ -144,7 +170,7 @@ fn a_revert_asks_at_a_terminal_and_overwrites_nothing_that_changes_meanwhile() {
     let line = format!("cd {} && exec {RAFTKV} revert '' --to 6 --server {}", folder.display(), cluster.address(1));
     let ask = || {
         let mut terminal = Terminal::run(&line, folder);
-        terminal.expect("Change 7 keys? Type yes");
+        terminal.expect("Change 6 keys? Type yes");
         terminal
     };
     for refusal in ["no\r", "\x03"] {
@@ -161,10 +187,25 @@ fn a_revert_asks_at_a_terminal_and_overwrites_nothing_that_changes_meanwhile() {
         &format!("PUT a later\nPUT b later\nPUT c later\nDELETE c\nDELETE d\nLEASE END {lease}\nPUT g later\n"),
     );
     terminal.type_in("YES\r");
-    terminal.expect("leave  e: its lease has ended");
     terminal.expect("Reverted 1 key, and left 6 alone");
     assert_eq!(terminal.end(), Some(6));
     assert_eq!(expect(&cluster, "list --values", 0), "a later\nb later\nf old\ng later\n");
+}
+
+#[test]
+fn a_lease_that_ends_after_the_plan_leaves_its_key_alone() {
+    let cluster = Processes::start(1);
+    let lease = cluster.client().grant_lease(Duration::from_secs(3600)).unwrap();
+    write(&cluster, &format!("LEASE {lease} PUT e old\nDELETE e\n"));
+    let folder = cluster.directory.path();
+    let line =
+        format!("cd {} && exec {RAFTKV} revert e --exact --to 1 --server {}", folder.display(), cluster.address(1));
+    let mut terminal = Terminal::run(&line, folder);
+    terminal.expect("Change 1 key? Type yes");
+    write(&cluster, &format!("LEASE END {lease}\n"));
+    terminal.type_in("yes\r");
+    terminal.expect("leave  e: its lease has ended");
+    assert_eq!(terminal.end(), Some(6));
 }
 
 #[test]

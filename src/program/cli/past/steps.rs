@@ -30,6 +30,7 @@ pub enum Obstacle {
     Changed,
     LeaseEnded,
     ForeignLease,
+    LiveLease,
     LifetimeOver,
     OtherCluster,
 }
@@ -41,6 +42,9 @@ impl Obstacle {
             Obstacle::Changed => ("changed", "it has changed meanwhile"),
             Obstacle::LeaseEnded => ("lease_ended", "its lease has ended"),
             Obstacle::ForeignLease => ("foreign_lease", "its lease belongs to another user"),
+            Obstacle::LiveLease => {
+                ("live_lease", "it belongs to a live lease, perhaps of a lock; to revert it, name it with --exact")
+            }
             Obstacle::LifetimeOver => ("lifetime_over", "its lifetime is over"),
             Obstacle::OtherCluster => ("other_cluster", "it had a lifetime or a lease in another cluster"),
         }

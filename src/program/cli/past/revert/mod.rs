@@ -30,7 +30,8 @@ use crate::when::When;
 #[derive(Args, Debug)]
 #[command(after_help = "\
 The command shows its plan, and asks for confirmation. It writes the old values back, and deletes the keys that did \
-not exist at that moment. It skips a key that a client changes during the revert. See raftkv manual undo.
+not exist at that moment. It skips a key that a client changes during the revert. It neither creates nor deletes a key of \
+a live lease, such as a lock's key, unless --exact names that key. See raftkv manual undo.
 
 WHEN is a revision, a duration before now, or a date. A date without a zone is local time.
 
@@ -116,10 +117,7 @@ fn revert(args: &RevertArgs, old: OldState, client: &mut Client, report: &mut Re
     let head = PlanHead { space: KeySpace::from_client(client)?, revision: comparison.new.revision };
     let path = args.plan.clone().unwrap_or_else(|| format!("revert-{}.plan", head.revision).into());
     let mut writer = (!args.dry_run).then(|| PlanWriter::create(&path, head)).transpose()?;
-    let is_wanted = |difference: &Difference| !args.only_deleted || difference.new.is_none();
-    plan(client, &mut comparison, is_wanted, report, |step| {
-        writer.as_mut().map_or(Ok(()), |writer| writer.push(step))
-    })?;
+    plan(args, client, &mut comparison, report, |step| writer.as_mut().map_or(Ok(()), |writer| writer.push(step)))?;
     report.planned(&comparison);
     if report.steps() + report.left_alone() == 0 {
         comparison.explain_equality(client)?;
@@ -135,20 +133,21 @@ fn revert(args: &RevertArgs, old: OldState, client: &mut Client, report: &mut Re
     carry_out(RevertPlan::open(&path)?, client, report)
 }
 
-/// Passes the step for each difference that `is_wanted` to `keep`, if the step is possible.
+/// Passes the step for each difference that `args` select to `keep`, if the step is possible.
 fn plan(
+    args: &RevertArgs,
     client: &mut Client,
     comparison: &mut StateComparison,
-    is_wanted: impl Fn(&Difference) -> bool,
     report: &mut RevertReport,
     mut keep: impl FnMut(RevertStep) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let mut leases = BTreeMap::new();
     while let Some(difference) = comparison.next(client)? {
-        if !is_wanted(&difference) {
+        if args.only_deleted && difference.new.is_some() {
             continue;
         }
-        if let Some(obstacle) = obstacle_of(&difference, comparison, client, &mut leases)? {
+        let live_lease = (!args.exact && changes_lease(&difference)).then_some(Obstacle::LiveLease);
+        if let Some(obstacle) = obstacle_of(&difference, comparison, client, &mut leases)?.or(live_lease) {
             report.leave_alone(&difference.key, difference.old.as_ref(), obstacle);
             continue;
         }
@@ -156,6 +155,16 @@ fn plan(
         keep(RevertStep { is_present: difference.new.is_some(), key: difference.key, old: difference.old })?;
     }
     Ok(())
+}
+
+/// Whether the step would give a key to a lease, or take it from one. Locks, elections and registrations consist of such keys, under
+/// any prefix. Their programs would not notice the step, so a lock could get a second holder.
+fn changes_lease(difference: &Difference) -> bool {
+    let lease_of = |state: &Option<KeyState>| match state.as_ref()?.expiry {
+        PastExpiry::Lease(id) => Some(id),
+        PastExpiry::Never | PastExpiry::DeadlineMs(_) => None,
+    };
+    lease_of(&difference.old) != lease_of(&difference.new)
 }
 
 /// `leases` has the verdicts so far.
