@@ -608,6 +608,10 @@ fn restored_for(credentials: Option<Credentials>, backup: &str) -> (Processes, u
     cluster.credentials = credentials;
     expand(backup, cluster.directory.path());
     let (backup, data_dir) = (cluster.directory.path().join("golden.backup"), cluster.data_dir(1));
+    // The TTLs of a golden backup have ended long ago.
+    crate::common::golden::change_date_of_backup(&backup, |_| {
+        std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64
+    });
     let mut restore = Command::new(RAFTKV);
     restore.arg("restore").arg(backup).arg("--data-dir").arg(data_dir).args(["--address", &cluster.address(1)]);
     let restored = restore.arg("--json").output().expect("raftkv runs");

@@ -24,3 +24,12 @@ pub fn expand(text: &str, target: &Path) {
         fs::write(path, content).expect("the file is written");
     }
 }
+
+/// Changes the date of the backup at `path`. Both dates are in ms since 1970.
+pub fn change_date_of_backup(path: &Path, new_date_ms: impl FnOnce(u64) -> u64) {
+    let mut bytes = fs::read(path).expect("the backup is there");
+    let mut head = raftkv::backup::ImageReader::open(&bytes[..]).expect("it is intact").head().clone();
+    head.taken_ms = new_date_ms(head.taken_ms);
+    bytes.splice(..head.encode().len(), head.encode());
+    fs::write(path, bytes).expect("the disk has room");
+}

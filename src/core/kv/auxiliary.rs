@@ -436,7 +436,7 @@ fn lease_item(tag: u8, head: LeaseHead) -> ShortItem {
 }
 
 /// Calls `take` with the item. Most keys need no allocation.
-fn with_expiring_item<T>(expiry: KeyExpiry, key: &[u8], take: impl FnOnce(&[u8]) -> T) -> T {
+pub(super) fn with_expiring_item<T>(expiry: KeyExpiry, key: &[u8], take: impl FnOnce(&[u8]) -> T) -> T {
     const KEY_BYTES_ON_STACK: usize = 96;
     fn pack<P: Pack>(mut item: P, expiry: KeyExpiry, key: &[u8]) -> P {
         match expiry {

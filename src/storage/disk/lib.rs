@@ -73,7 +73,7 @@ pub use snapshot::load_budget::LoadBudget;
 pub use snapshot::{
     ChunkContent, ChunkMaker, ChunkSink, ExaminedHistory, ExaminedSnapshot, HISTORY_FILE_BYTES, HistoryFile, Incoming,
     IncomingStep, LoadedHistory, LoadedState, Loading, LoadingStep, SNAPSHOT_DIR, Snapshot, SnapshotAbout, SnapshotJob,
-    SnapshotScrub, SnapshotStep, Snapshots, WRONG_DIGEST, about_chunk,
+    SnapshotScrub, SnapshotStep, Snapshots, WRONG_DIGEST, about_chunk, auxiliary_chunk,
 };
 pub use wal::prepare::{Pace, PreparedSegment, SegmentJob};
 pub use wal::reader::LogReader;

@@ -4,8 +4,9 @@ use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
+use std::time::Duration;
 
-use raftkv::api::{ErrorCode, Request};
+use raftkv::api::{ErrorCode, Lifetime, Request};
 use raftkv::base::Revision;
 use raftkv::base::limits::RESTORE_REVISION_GAP;
 use raftkv::client::{Client, ClientSettings, Error};
@@ -124,6 +125,33 @@ fn a_backup_may_end_with_its_sha_256() {
     site.expect("raftkv restore wrong --data-dir new", 1, "SHA-256 at its end does not match");
     assert!(!site.path("new").exists());
     site.expect("raftkv restore hashed --data-dir new", 0, "50 keys restored");
+}
+
+#[test]
+fn the_time_since_a_backup_counts_against_ttls_but_not_against_leases() {
+    const HOUR: Duration = Duration::from_secs(3600);
+    let mut site = common::site::Site::prepare(1).start(&[]);
+    let mut client = site.cluster.client();
+    let lease = client.grant_lease(HOUR).expect("the cluster works");
+    client.put_expiring("leased", "v", Lifetime::Lease(lease)).expect("the cluster works");
+    // The long keys fill several chunks.
+    for (name, hours) in [("over", 1), ("timed", 5)] {
+        for number in 0..150 {
+            let key = format!("{name}/{number:02000}");
+            client.put_expiring(key, "v", Lifetime::Ttl(hours * HOUR)).expect("the cluster works");
+        }
+    }
+    site.succeed("raftkv backup a.backup");
+    common::golden::change_date_of_backup(&site.path("a.backup"), |date_ms| date_ms - 2 * HOUR.as_millis() as u64);
+
+    site.cluster.kill(1);
+    site.succeed("rm -r node1; raftkv restore - --data-dir node1 --address $NODE < a.backup");
+    site.cluster.start_all();
+    eventually("the expired keys are gone", || site.succeed("raftkv list --count --timeout-ms 60000") == "151\n");
+    let hours_left = [format!("timed/{:02000}", 149), "leased".to_string()].map(|key| {
+        client.key_time_left(key).expect("the client follows").expect("the key expires").time.as_secs().div_ceil(3600)
+    });
+    assert_eq!(hours_left, [3, 1]);
 }
 
 #[test]

@@ -11,7 +11,8 @@
 //! | members | the new node alone, with the id of its new directory |
 //! | revision | far above that of the image: see [`RevisionFloor`] |
 //! | first readable revision | the new revision |
-//! | leases, lifetimes of keys | as in the image, with the time that they had left |
+//! | leases | as in the image, with the time that they had left |
+//! | TTLs of keys | as in the image, less its [age](Restoring::with_age). The first leader deletes the expired keys |
 //! | users, roles, quotas, the mode of authentication | as in the image |
 //! | history, sessions | none, as in the image. New session ids follow from the new cluster id |
 //!
@@ -33,10 +34,10 @@ use raftkv_disk::{
     ChunkSink, DataDir, ImageError, Incoming, IncomingStep, OpenError, OpenedLog, SnapshotAbout, WalSettings,
     random_u128,
 };
-use raftkv_kv::{Digest, History};
+use raftkv_kv::{BackupItem, Digest, History};
 use raftkv_raft::{Install, Persist, SnapshotPart};
 
-use super::ImageReader;
+use super::{ImagePart, ImageReader};
 
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
@@ -75,6 +76,8 @@ pub struct Restoring<R: Read> {
     chunks: u32,
     /// Names the keys that the first revision has changed. Without it, a watch can't begin at that revision.
     first_changes_item: Option<Vec<u8>>,
+    /// The time by which the TTLs of keys get shorter.
+    age_ms: u64,
     /// All chunks are in the directory.
     is_written: bool,
 }
@@ -130,20 +133,29 @@ impl<R: Read> Restoring<R> {
         incoming.put(&first)?;
         let first_changes_item =
             first_changes.filter(|_| about.level >= ETCD_LEVEL).and_then(History::oldest_keys_item);
-        Ok(Restoring { image, data_dir, log, about, incoming, chunks: 1, first_changes_item, is_written: false })
+        Ok(Restoring {
+            image,
+            data_dir,
+            log,
+            about,
+            incoming,
+            chunks: 1,
+            first_changes_item,
+            age_ms: 0,
+            is_written: false,
+        })
+    }
+
+    /// Counts the age of the image at the Unix time `now_ms` against the TTLs of keys. Call this before the first step, and only for a
+    /// cluster of one node: members that restore at different moments would get different states.
+    pub fn with_age(self, now_ms: u64) -> Restoring<R> {
+        Restoring { age_ms: now_ms.saturating_sub(self.image.head().taken_ms), ..self }
     }
 
     /// Writes or checks the next chunk. At the end, the directory is complete and durable.
     pub fn step(&mut self) -> Result<Option<Restored>, RestoreError> {
         if !self.is_written {
-            let has_more = self.image.next(|_| ())?;
-            let data = if has_more { Bytes::copy_from_slice(self.image.chunk()) } else { self.last_chunks()? };
-            self.incoming.put(&part_of(&self.about, self.incoming.received(), data))?;
-            self.chunks += 1;
-            if !has_more {
-                self.incoming.end();
-                self.is_written = true;
-            }
+            self.write_chunk()?;
             return Ok(None);
         }
         match self.incoming.step()? {
@@ -153,6 +165,35 @@ impl<R: Read> Restoring<R> {
                 Err(io::Error::other(format!("the disk has not stored what was written: {what}")).into())
             }
         }
+    }
+
+    fn write_chunk(&mut self) -> Result<(), RestoreError> {
+        let mut digest = Digest::from_state(self.about.digest, self.about.revision);
+        let mut items = Vec::new();
+        let has_more = self.image.next_parts(|part| {
+            if let ImagePart::Item(item) = part
+                && self.age_ms > 0
+            {
+                items.push(BackupItem::aged(item, self.age_ms, &mut digest));
+            }
+            Ok(())
+        })?;
+        self.about.digest = digest.at(self.about.revision);
+        let data = if !has_more {
+            self.last_chunks()?
+        } else if items.is_empty() {
+            Bytes::copy_from_slice(self.image.chunk())
+        } else {
+            raftkv_disk::auxiliary_chunk(self.chunks, &items).into()
+        };
+        self.incoming.put(&part_of(&self.about, self.incoming.received(), data))?;
+        self.chunks += 1;
+        if !has_more {
+            self.incoming.replace_about(&self.about)?;
+            self.incoming.end();
+            self.is_written = true;
+        }
+        Ok(())
     }
 
     /// Replaces the last chunk of the image, to add the item that no image has.

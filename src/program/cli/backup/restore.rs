@@ -53,7 +53,8 @@ impl RevisionArgs {
 #[derive(Args, Debug)]
 #[command(after_help = "\
 The new node leads its cluster alone, and begins to serve as soon as it starts. Its revisions begin far above the \
-backup's revision, and clients can't read at earlier revisions. See raftkv manual backups.
+backup's revision, and clients can't read at earlier revisions. The time since the backup counts against the TTLs of \
+keys. See raftkv manual backups.
 
 Examples:
   raftkv restore monday.backup --data-dir d1
@@ -152,6 +153,7 @@ fn restore(args: &RestoreArgs, interrupt: &Interrupt) -> Result<NewCluster, Refu
         floor.above = floor.above.max(position.highest_revision);
     }
     let restored = Restoring::begin(image, data_dir, &address, settings, floor)
+        .map(|restoring| restoring.with_age(floor.now_ms))
         .and_then(|restoring| finish(restoring, 2 * bytes, Progress::new("restore"), interrupt))
         .map_err(failed)?;
     directory.publish().map_err(|error| refused(error.to_string()))?;

@@ -305,6 +305,14 @@ pub fn about_chunk(about: &SnapshotAbout) -> Vec<u8> {
     chunk
 }
 
+/// Chunk `number` of a snapshot, with these items of the auxiliary state.
+pub fn auxiliary_chunk(number: u32, items: &[Vec<u8>]) -> Vec<u8> {
+    let mut chunk = vec![0; CHUNK_HEADER_BYTES];
+    items.iter().for_each(|item| put_item(&mut chunk, item));
+    seal_chunk(&mut chunk, ChunkKind::Auxiliary, number);
+    chunk
+}
+
 fn put_about(about: &SnapshotAbout, out: &mut Vec<u8>) {
     let SnapshotAbout { last, level, cluster_time_ms, revision, readable_from, digest, records, members } = about;
     out.extend_from_slice(&last.index.0.to_be_bytes());

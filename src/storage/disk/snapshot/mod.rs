@@ -54,7 +54,7 @@ use std::time::SystemTime;
 pub use chunks::ChunkMaker;
 pub use examine::ExaminedSnapshot;
 pub(super) use format::{CHUNK_HEADER_BYTES, ChunkSequence, Head, Unreadable, chunk_extent, payload_bytes, read_chunk};
-pub use format::{ChunkContent, SnapshotAbout, about_chunk};
+pub use format::{ChunkContent, SnapshotAbout, about_chunk, auxiliary_chunk};
 pub(super) use found::FoundSnapshots;
 use history::HistoryFiles;
 pub use history::{ExaminedHistory, HISTORY_FILE_BYTES, HistoryFile, LoadedHistory};

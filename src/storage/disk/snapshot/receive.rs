@@ -10,7 +10,7 @@ use std::sync::Arc;
 use raftkv_base::{EntryId, LogIndex};
 use raftkv_raft::SnapshotPart;
 
-use super::format::{HEAD_BYTES, Head, SnapshotAbout};
+use super::format::{HEAD_BYTES, Head, SnapshotAbout, about_chunk};
 use super::read::{Check, ChunkReader, WRONG_DIGEST, read_about};
 use super::{SNAPSHOT_DIR, Snapshot, create_folder, snapshot_name, write_head};
 use crate::disk::{Disk, DiskFile};
@@ -100,6 +100,11 @@ impl Incoming {
         overwrite(&*self.file, HEAD_BYTES + part.offset, self.copy.copy_from(&part.data))?;
         self.received += part.data.len() as u64;
         Ok(())
+    }
+
+    /// Writes the first chunk again, for a sender that learns the digest only at the end. `about` must keep its members, and so its size.
+    pub fn replace_about(&mut self, about: &SnapshotAbout) -> io::Result<()> {
+        overwrite(&*self.file, HEAD_BYTES, self.copy.copy_from(&about_chunk(about)))
     }
 
     /// All parts are written. Only a sender that does not know their size needs this call. It gives each part the size

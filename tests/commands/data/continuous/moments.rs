@@ -192,12 +192,14 @@ fn add_lifetimes_and_users(site: &Site, login: &str) {
     client.put_expiring("timed", "v", Lifetime::Ttl(Duration::from_secs(3600))).unwrap();
 }
 
-fn assert_has_lifetimes_and_users(new: &mut Site) {
+/// `timed_hours` is the TTL that the key `timed` has left. `None`: it has expired.
+fn assert_has_lifetimes_and_users(new: &mut Site, timed_hours: Option<u64>) {
     new.cluster.credentials = Some(raftkv::client::Credentials::password("root", "password of root"));
     let mut client = new.cluster.client();
-    let [timed, leased] = ["timed", "leased"].map(|key| client.key_time_left(key).unwrap().expect("it expires"));
-    assert_eq!([timed, leased].map(|left| left.time.as_secs().div_ceil(3600)), [1, 2]);
-    assert_eq!(client.end_lease(leased.lease.unwrap()), Ok(1));
+    eventually("only an expired key is gone", || client.get("timed").unwrap().is_some() == timed_hours.is_some());
+    let [timed, leased] = ["timed", "leased"].map(|key| client.key_time_left(key).unwrap());
+    assert_eq!([timed, leased].map(|left| Some(left?.time.as_secs().div_ceil(3600))), [timed_hours, Some(2)]);
+    assert_eq!(client.end_lease(leased.unwrap().lease.unwrap()), Ok(1));
     new.expect("RAFTKV_USER=shop RAFTKV_PASSWORD='password of shop' raftkv get a --timeout-ms 60000", 0, "1\n");
     new.expect(&format!("{AS_ROOT}; raftkv quota list --timeout-ms 60000"), 0, "shop/");
     new.expect("raftkv get a --timeout-ms 60000", 1, "login_required");
@@ -237,7 +239,7 @@ fn the_role_backup_suffices_and_leases_lifetimes_and_users_come_back() {
     );
     site.expect("raftkv backup --follow other", 1, "login_required");
     assert_eq!(site.path("other").read_dir().unwrap().count(), 0);
-    assert_has_lifetimes_and_users(&mut restored(&site, &format!("--to {before}")).0);
+    assert_has_lifetimes_and_users(&mut restored(&site, &format!("--to {before}")).0, Some(1));
 }
 
 /// The directories hold the same writes. One of them is encrypted with the passphrase `golden`.
@@ -252,6 +254,7 @@ fn a_continuous_backup_of_version_1_is_restored() {
         let report = report(&site, key);
         assert_eq!((spans(&report), &report["spans"][0]["bases"]), (vec![(1, 9)], &2.into()), "{report}");
         assert_counted(&site, key, &[3]);
-        assert_has_lifetimes_and_users(&mut restored(&site, key).0);
+        site.expect(&format!("raftkv history timed --from-backup backup {key}"), 0, "PUT v");
+        assert_has_lifetimes_and_users(&mut restored(&site, key).0, None);
     }
 }
