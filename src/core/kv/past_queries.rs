@@ -110,7 +110,8 @@ impl<'a> View<'a> {
         queue.of_revision(oldest).or_else(|| queue.after_revision(oldest)).and_then(date_of)
     }
 
-    /// The state at a date is the state before the first change with a later date.
+    /// The state at a date is the state before the first change with a later date. If the clock has gone back behind that later date, the
+    /// change may have come before the wanted date too.
     fn revision_at(self, date_ms: u64) -> DatedRevision {
         let Some(history) = self.history() else { return DatedRevision::TooOld { oldest_date_ms: None } };
         let queue = history.metadata();
@@ -118,13 +119,17 @@ impl<'a> View<'a> {
         let before =
             |metadata: Option<ChangeMetadata>| metadata.map_or(self.revision(), |metadata| metadata.from.prev());
         let first = before(first_after);
+        let found = || match first_after.and_then(|metadata| queue.first_setback_behind(metadata)) {
+            Some(setback) => DatedRevision::Ambiguous { first, last: setback.from.prev() },
+            None => DatedRevision::Found(first),
+        };
         match last_until {
             Some(metadata) if metadata.from > first => {
                 DatedRevision::Ambiguous { first, last: before(queue.after_revision(metadata.from)) }
             }
-            Some(_) if first >= history.oldest() => DatedRevision::Found(first),
+            Some(_) if first >= history.oldest() => found(),
             None if self.is_unchanged_until(history, first) && !is_restored_after(self.readable_from(), date_ms) => {
-                DatedRevision::Found(first)
+                found()
             }
             _ => DatedRevision::TooOld { oldest_date_ms: queue.iter_from(0).next().and_then(date_of) },
         }

@@ -130,6 +130,12 @@ impl MetadataQueue {
         position
     }
 
+    /// The first item after `item` that has an earlier date. It shows that the date of `item` may be too late.
+    pub fn first_setback_behind(&self, item: ChangeMetadata) -> Option<ChangeMetadata> {
+        let later = self.setbacks.iter().filter(|from| **from > item.from).filter_map(|from| self.of_revision(*from));
+        later.filter(|later| later.date_ms > 0).find(|later| later.date_ms < item.date_ms)
+    }
+
     /// The positions of the items, in stretches whose dates never go back.
     fn ascending_ranges(&self) -> impl Iterator<Item = Range<usize>> {
         let ends = self.setbacks.iter().map(|from| self.count_until(*from) - 1).chain([self.slots.len()]);

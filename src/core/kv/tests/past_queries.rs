@@ -186,13 +186,15 @@ fn a_date_that_precedes_the_history_or_has_passed_twice_names_no_revision() {
     }
     let found = |revision| DatedRevision::Found(Revision(revision));
     let twice = DatedRevision::Ambiguous { first: Revision(2), last: Revision(4) };
+    // The write with the date 30 came before 22, and so perhaps before 21.
+    let doubtful = DatedRevision::Ambiguous { first: Revision(2), last: Revision(3) };
     assert_eq!(
         [9, 10, 21, 25, 30, 99].map(|date_ms| revision_at(&store, date_ms)),
-        [found(0), found(1), found(2), twice, found(4), found(5)]
+        [found(0), found(1), doubtful, twice, found(4), found(5)]
     );
     trim(&mut store, 2);
     let too_old = DatedRevision::TooOld { oldest_date_ms: Some(20) };
-    assert_eq!([19, 20].map(|date_ms| revision_at(&store, date_ms)), [too_old, found(2)]);
+    assert_eq!([19, 20].map(|date_ms| revision_at(&store, date_ms)), [too_old, doubtful]);
     trim(&mut store, 5);
     assert_eq!((revision_at(&store, 41), store.view().history().unwrap().bytes()), (found(5), 0));
 }
