@@ -39,9 +39,9 @@
 //! The client keeps only one connection, and no cache. An [`Image`] and a [`Watcher`] have their own connections. A clone
 //! of the client also has its own connection, so give one to each thread.
 //!
-//! The client replaces the learned addresses whenever the members change, and keeps the caller's addresses. It moves to another
-//! cluster only if no known member of its old cluster answers. The new cluster must answer at one of the caller's addresses. If it
-//! comes from a later restore or recovery, the address of any current member is enough.
+//! The client replaces the learned addresses whenever the members change, and keeps the caller's addresses. It stays with the
+//! first cluster that it has reached. It only follows a restore or a recovery of that cluster, once no known member of the old one
+//! answers. Any other cluster needs a new client.
 
 #![warn(missing_debug_implementations)]
 

@@ -5,15 +5,9 @@
 //! peers. The client compares the caller's addresses with the addresses of this node and its peers. Each address
 //! without a match is an *outsider*. The client asks only the outsiders for their status.
 //!
-//! The address of a former member may later pass to another cluster. But a restore or a recovery also starts a new cluster at the
-//! old addresses, and the client must keep working. So the client changes its cluster only if no known member of the old cluster
-//! answers. It then repeats the check.
-//!
-//! | address | the client accepts |
-//! |---|---|
-//! | named by the caller | any cluster |
-//! | learned, of a current member | a cluster that [looks like a restore](may_be_restore_of) of the old one |
-//! | any other | no other cluster |
+//! Each address may later pass to another cluster, also an address of the caller. For example, nodes that have lost their disks form an
+//! empty cluster. So a client stays with the first cluster that it has reached. It only moves to the [successor](is_successor) that
+//! a restore or a recovery has made of this cluster, and only if no known member of the old cluster answers. It then repeats the check.
 //!
 //! Sometimes an address leads to a node that the caller certainly does not mean, such as a new node without data. Such
 //! a node is a *stray node*. A stray node must not block all clients, so the check ignores stray nodes: see
@@ -25,7 +19,7 @@ use raftkv_api as api;
 use raftkv_api::sentences::has_refused_link;
 use raftkv_api::{ErrorCode, Outcome, Request, Status};
 use raftkv_base::guard::{Guard, mutant};
-use raftkv_base::{Revision, Role, is_same_address};
+use raftkv_base::{ClusterId, Revision, Role, is_same_address};
 
 use super::connecting::formed_cluster;
 use super::retry::Failure;
@@ -52,7 +46,7 @@ impl Client {
         if self.checked_cluster.as_ref() == Some(&status.cluster) || mutant(Guard::ClientSeesOneCluster) {
             return Ok(());
         }
-        self.check_old_cluster_is_gone(address, status, deadline).map_err(Failure::TryOtherNode)?;
+        self.check_succession(address, status, deadline)?;
         let outsiders = self.ask_outsiders(address, status, failed, deadline);
         let is_second_cluster = |other: &Status| other.cluster != status.cluster && !is_stray(other, status);
         let Some((other_address, other)) = outsiders.into_iter().find(|(_, other)| is_second_cluster(other)) else {
@@ -79,14 +73,15 @@ impl Client {
     }
 
     /// Fails unless the client may leave its cluster for the cluster of the node at `address`, which has sent `status`.
-    fn check_old_cluster_is_gone(&self, address: &str, status: &Status, deadline: Deadline<'_>) -> Result<(), Error> {
+    fn check_succession(&self, address: &str, status: &Status, deadline: Deadline<'_>) -> Result<(), Failure> {
         let Some(old_cluster) = &self.checked_cluster else { return Ok(()) };
-        let refusal = || Err(in_other_cluster(address, status, old_cluster));
-        let is_given = self.addresses.given().iter().any(|given| is_same_address(given, address));
+        let try_other_node = || Err(Failure::TryOtherNode(in_other_cluster(address, status, old_cluster)));
         let old = self.addresses.membership();
-        let is_restored_member = old.has_address(address) && may_be_restore_of(status, old.revision);
-        if !is_given && !is_restored_member {
-            return refusal();
+        let succeeds_old = |node: &Status| is_successor(node, old_cluster, old.revision);
+        let is_given = self.addresses.given().iter().any(|given| is_same_address(given, address));
+        let is_restored_member = old.has_address(address) && succeeds_old(status);
+        if formed_cluster(status).is_none() || !(is_given || is_restored_member) {
+            return try_other_node();
         }
         let deadline = deadline.half();
         let is_hurried = deadline.time_left() < OUTSIDER_TIMEOUT.min(self.settings.timeout / 8);
@@ -97,7 +92,21 @@ impl Client {
             Err(Error::Refused(_) | Error::Interrupted) => true,
             Err(_) => is_hurried && deadline.has_passed(),
         };
-        if answers.iter().any(may_be_old_member) { refusal() } else { Ok(()) }
+        if answers.iter().any(may_be_old_member) {
+            return try_other_node();
+        }
+        if succeeds_old(status) {
+            return Ok(());
+        }
+        if answers.iter().any(|(_, answer)| answer.as_ref().is_ok_and(succeeds_old)) {
+            return try_other_node();
+        }
+        let message = format!(
+            "{address} belongs to another cluster now, {}, and no node of this program's cluster {old_cluster} answers; nothing was \
+             done; bring that cluster back or restore it, or restart this program to use the other cluster",
+            status.cluster
+        );
+        Err(Failure::Final(Error::Refused(api::Error::new(ErrorCode::BadArguments, message))))
     }
 
     /// Like [`Client::greet_for_status`], but only a node of the client's cluster passes.
@@ -177,8 +186,19 @@ fn is_stray(node: &Status, other: &Status) -> bool {
     is_leaderless_member && may_be_restore_of(other, node.revision)
 }
 
-/// Whether the cluster of `node` may come from a restore or a recovery of a cluster that has reached `old_revision`. A status does
-/// not name the source of a restore, so a later restore of an unrelated cluster passes too.
+/// Whether the cluster of `node` may come from a restore or a recovery of any cluster that has reached `old_revision`.
 fn may_be_restore_of(node: &Status, old_revision: Revision) -> bool {
     node.revision.follows_restore() && node.revision > old_revision
+}
+
+/// Whether a restore or a recovery has made the cluster of `node` from `old_cluster`, after that had reached `old_revision`.
+fn is_successor(node: &Status, old_cluster: &str, old_revision: Revision) -> bool {
+    let ids = id_of(&node.cluster).zip(id_of(old_cluster));
+    ids.is_some_and(|(new, old)| new.shares_lineage_with(old)) && may_be_restore_of(node, old_revision)
+}
+
+/// The id in a [`Status::cluster`].
+fn id_of(cluster: &str) -> Option<ClusterId> {
+    let (_, id) = cluster.split_once(' ')?;
+    u128::from_str_radix(id, 16).ok().map(ClusterId)
 }

@@ -3,6 +3,10 @@
 use super::*;
 use crate::retry::Failure;
 
+/// Has the lineage of [`CLUSTER`].
+const SUCCESSOR: &str = "test 000000020000000a0000000000000002";
+const UNRELATED: &str = "test 000000030000000b0000000000000003";
+
 fn server(number: u32) -> Server {
     Server::start(number, |_, request| if request.is_write() { put_done() } else { absent() })
 }
@@ -25,13 +29,14 @@ impl Server {
     /// The address passes to the only node of another cluster.
     fn pass_to_other_cluster(&self) {
         form(&[self], 1);
-        self.state.lock().unwrap().cluster = Some("other");
+        self.state.lock().unwrap().cluster = Some(UNRELATED);
         self.hang_up();
     }
 
     fn pass_to_restored_cluster(&self) {
         self.state.lock().unwrap().restores += 1;
         self.pass_to_other_cluster();
+        self.state.lock().unwrap().cluster = Some(SUCCESSOR);
     }
 
     fn go_down(&self) {
@@ -125,7 +130,7 @@ fn a_restored_cluster_at_a_learned_address_serves_only_when_no_old_member_answer
     assert_eq!([given.asked(), learned.asked()], [1, 0]);
     given.go_down();
     assert!(connect_once(&mut client).is_ok());
-    assert_eq!(client.cluster(), Some("other"));
+    assert_eq!(client.cluster(), Some(SUCCESSOR));
 }
 
 #[test]
@@ -165,11 +170,11 @@ fn a_restored_cluster_does_not_serve_at_the_address_of_a_removed_member() {
 }
 
 #[test]
-fn another_cluster_at_the_callers_address_serves_only_when_no_old_member_answers() {
+fn a_restored_cluster_at_the_callers_address_serves_only_when_no_old_member_answers() {
     let [given, learned] = pair();
     let mut client = client(&[&given.address], 60_000);
     client.connect().unwrap();
-    given.pass_to_other_cluster();
+    given.pass_to_restored_cluster();
     for code in [ErrorCode::Busy, ErrorCode::LoginRequired] {
         learned.clone().refuse_greetings(code);
         assert!(connect_once(&mut client).is_err(), "{code}");
@@ -185,13 +190,41 @@ fn another_cluster_at_the_callers_address_serves_only_when_no_old_member_answers
 }
 
 #[test]
+fn the_restore_of_an_unrelated_cluster_does_not_serve_at_a_learned_address() {
+    let [given, learned] = pair();
+    let mut client = client(&[&given.address], 60_000);
+    client.connect().unwrap();
+    given.go_down();
+    learned.pass_to_restored_cluster();
+    learned.state.lock().unwrap().cluster = Some(UNRELATED);
+    assert!(connect_once(&mut client).is_err());
+}
+
+#[test]
+fn a_client_refuses_an_unrelated_cluster_at_the_callers_address_and_follows_the_later_restore() {
+    let [given, learned] = pair();
+    let mut client = client(&[&given.address], 60_000);
+    client.connect().unwrap();
+    learned.go_down();
+    given.pass_to_other_cluster();
+    given.state.lock().unwrap().cluster = Some(format!("test {}", Status::UNFORMED).leak());
+    assert!(matches!(connect_once(&mut client), Err(Failure::Retry(_))));
+    given.pass_to_other_cluster();
+    let error = client.put("k", "v").unwrap_err();
+    assert!(error.is(ErrorCode::BadArguments) && error.message().contains("restart this program"), "{error}");
+    assert_eq!(given.asked(), 0);
+    given.pass_to_restored_cluster();
+    client.put("k", "v").unwrap();
+}
+
+#[test]
 fn a_new_node_at_a_learned_address_does_not_make_the_client_forget_its_cluster() {
     let [given, learned] = pair();
     let mut client = client(&[&given.address], 60_000);
     client.connect().unwrap();
     given.go_down();
     learned.pass_to_other_cluster();
-    for cluster in [format!("test {}", Status::UNFORMED).leak(), "other"] {
+    for cluster in [format!("test {}", Status::UNFORMED).leak(), UNRELATED] {
         learned.state.lock().unwrap().cluster = Some(cluster);
         assert!(connect_once(&mut client).is_err(), "{cluster}");
     }

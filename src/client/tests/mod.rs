@@ -27,6 +27,8 @@ mod sessions;
 mod turned_away;
 mod watch_sets;
 
+const CLUSTER: &str = "test 000000010000000a0000000000000001";
+
 fn id(id: u32) -> NodeId {
     NodeId::new(id).unwrap()
 }
@@ -68,7 +70,7 @@ struct State {
     refusal: Option<api::Error>,
     /// The number of opened sessions. `None`: the server is of a version without sessions.
     sessions: Option<u64>,
-    /// The name of the cluster, if it is not `test`.
+    /// The name and the id of the cluster, if they are not [`CLUSTER`].
     cluster: Option<&'static str>,
     applied: u64,
     /// Each restore makes the revision jump.
@@ -149,7 +151,7 @@ impl Server {
         let leads = state.leader.as_ref().is_some_and(|leader| leader.id == self.id);
         Status {
             id: self.id,
-            cluster: state.cluster.unwrap_or("test").into(),
+            cluster: state.cluster.unwrap_or(CLUSTER).into(),
             role: if leads { Role::Leader } else { Role::Follower },
             term: Term(3),
             leader: state.leader.clone(),

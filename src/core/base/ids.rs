@@ -133,6 +133,24 @@ identity!(
     InstanceId
 );
 
+impl ClusterId {
+    /// The *lineage* of a cluster. A restore or a recovery passes these bits on, so that clients can recognize the successor of their
+    /// cluster. The bits above them name the files of backups, and the bits below them number the sessions, so both must change.
+    const LINEAGE_BITS: u128 = (u32::MAX as u128) << 64;
+
+    /// The id for a cluster that replaces this one.
+    #[doc(hidden)]
+    pub fn for_successor(self, random: u128) -> ClusterId {
+        ClusterId(self.0 & ClusterId::LINEAGE_BITS | random & !ClusterId::LINEAGE_BITS)
+    }
+
+    /// Whether both ids belong to one cluster, or to its successors.
+    #[doc(hidden)]
+    pub fn shares_lineage_with(self, other: ClusterId) -> bool {
+        (self.0 ^ other.0) & ClusterId::LINEAGE_BITS == 0
+    }
+}
+
 impl InstanceId {
     /// The last 32 bits of the id of a directory that a takeover has made. Version 0.3.1 did not set them.
     const TAKEOVER_MARK: u32 = u32::from_be_bytes(*b"etcd");

@@ -7,8 +7,8 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
 use raftkv::api::{ErrorCode, Lifetime, Request};
-use raftkv::base::Revision;
 use raftkv::base::limits::RESTORE_REVISION_GAP;
+use raftkv::base::{ClusterId, Revision};
 use raftkv::client::{Client, ClientSettings, Error};
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -125,6 +125,19 @@ fn a_backup_may_end_with_its_sha_256() {
     site.expect("raftkv restore wrong --data-dir new", 1, "SHA-256 at its end does not match");
     assert!(!site.path("new").exists());
     site.expect("raftkv restore hashed --data-dir new", 0, "50 keys restored");
+}
+
+#[test]
+fn only_a_restore_under_the_old_name_is_a_successor() {
+    let site = common::site::Site::prepare(1).start(&[]);
+    let id = |command: &str| {
+        let result: serde_json::Value = serde_json::from_str(&site.succeed(command)).expect("JSON");
+        ClusterId(u128::from_str_radix(result["cluster_id"].as_str().expect("it has an id"), 16).expect("hexadecimal"))
+    };
+    let old = id("raftkv backup a.backup > /dev/null; raftkv verify a.backup --json");
+    let successor = id("raftkv restore a.backup --data-dir same --json");
+    let drill = id("raftkv restore a.backup --data-dir drill --cluster drill --json");
+    assert!(successor != old && successor.shares_lineage_with(old) && !drill.shares_lineage_with(old));
 }
 
 #[test]

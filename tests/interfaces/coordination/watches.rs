@@ -8,6 +8,7 @@ use raftkv::client::Watcher;
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 use serde_json::{Value, json};
 
+use crate::common::commands::succeed;
 use crate::common::talk::{Running, netcat, netcat_with_small_buffers};
 use crate::common::terminal::Terminal;
 use crate::common::{Processes, WAIT_MAX, require};
@@ -181,22 +182,31 @@ fn the_iterator_of_a_watch_outlasts_an_outage_and_ends_after_a_final_error() {
     std::fs::remove_dir_all(cluster.data_dir(1)).unwrap();
     cluster.start_all();
     let last = watcher.by_ref().take(10).last().unwrap();
-    assert!(last.unwrap_err().is(raftkv::api::ErrorCode::RevisionCompacted) && watcher.next().is_none());
+    assert!(last.unwrap_err().is(raftkv::api::ErrorCode::BadArguments) && watcher.next().is_none());
 }
 
 #[test]
 fn another_cluster_at_the_same_address_ends_a_watch() {
     let mut cluster = Processes::start(1);
-    let mut watcher = cluster.client().watch(Watch::default()).unwrap();
+    let [mut early, mut late] = [0; 2].map(|_| cluster.client().watch(Watch::default()).unwrap());
+    let (backup, data_dir) = (cluster.directory.path().join("old.backup"), cluster.data_dir(1));
+    succeed(&cluster, &["backup", backup.to_str().unwrap()], "");
     cluster.kill(1);
-    std::fs::remove_dir_all(cluster.directory.path().join("node1")).unwrap();
+    std::fs::remove_dir_all(&data_dir).unwrap();
     cluster.start_all();
     cluster.client().put("k", "v").unwrap();
-    let error = watcher.next_within(WAIT_MAX).unwrap_err();
-    assert!(
-        error.is(raftkv::api::ErrorCode::RevisionCompacted) && error.message().contains("another cluster"),
-        "{error}"
-    );
+    let error = early.next_within(WAIT_MAX).unwrap_err();
+    assert!(error.is(raftkv::api::ErrorCode::BadArguments) && error.message().contains("another cluster"), "{error}");
+
+    // The client follows a restore, but the revisions of the watch have no meaning there.
+    cluster.kill(1);
+    std::fs::remove_dir_all(&data_dir).unwrap();
+    let mut restore = std::process::Command::new(crate::common::RAFTKV);
+    restore.arg("restore").arg(backup).arg("--data-dir").arg(data_dir).args(["--address", &cluster.address(1)]);
+    assert!(restore.output().unwrap().status.success());
+    cluster.start_all();
+    let error = late.next_within(WAIT_MAX).unwrap_err();
+    assert!(error.is(raftkv::api::ErrorCode::RevisionCompacted), "{error}");
 }
 
 #[test]

@@ -3,7 +3,8 @@
 //! | event | effect |
 //! |---|---|
 //! | a page arrives | it is durable before the next poll. An empty page is stored once a second |
-//! | no node has the next entry, the last one differs, or another cluster answers | a new backup chain begins with a new base |
+//! | no node has the next entry, or a successor of the cluster answers | a new backup chain begins with a new base |
+//! | the nodes have another history than the directory | the service ends, and stores nothing of it |
 //! | the last base, later changes or the directory are lost | the same, as soon as the directory exists |
 //! | the interval is over, or the changes have outgrown the last base | a thread writes a base, and the changes go on |
 //! | a regular base is complete, and the changes have reached it | outdated files are removed |
@@ -14,6 +15,7 @@
 //! | the caller cancels the service | a half-written base is removed, the nodes learn of the stop, and the service ends without an error |
 
 use std::io;
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -25,7 +27,8 @@ use raftkv_client::{Cause, ErrorPolicy, LogFollower};
 use super::base::{BaseJob, OpenBase, StoredBase};
 use super::catalog::{BackupPart, Catalog, PartKind, PartNamer};
 use super::changes::FileStart;
-use super::continuity::check_since_last_base;
+use super::continuity::{HistoryPosition, check_since_last_base};
+use super::guard::{HistoryGuard, OtherHistory};
 use super::journal::ChangesJournal;
 use crate::directory::{DirectoryState, LockedDirectory};
 use crate::download::Download;
@@ -64,6 +67,8 @@ pub enum FollowError {
     Io(#[from] io::Error),
     #[error(transparent)]
     Resume(#[from] ResumeError),
+    #[error(transparent)]
+    OtherHistory(OtherHistory),
     #[error("the nodes run an older version of raftkv, which gives no changes; upgrade the cluster")]
     Unsupported,
     /// The cluster has refused the login or the rights of the first poll.
@@ -87,7 +92,7 @@ pub enum ResumeError {
 pub fn follow(setup: ServiceSetup, schedule: BaseSchedule) -> Result<(), FollowError> {
     let ServiceSetup { client, encryption, cancellation, directory, host } = setup;
     let mut inventory = Inventory::default();
-    let (chain, encryption) = resume(directory.path(), encryption, &schedule, &mut inventory)?;
+    let (chain, guard, encryption) = resume(directory.path(), encryption, &schedule, &mut inventory)?;
     let service = FollowService {
         log: LogFollower::new(client),
         encryption: Arc::new(encryption),
@@ -99,6 +104,7 @@ pub fn follow(setup: ServiceSetup, schedule: BaseSchedule) -> Result<(), FollowE
         schedule,
         host,
         chain,
+        guard,
         job: None,
         node_clock: None,
         lag: (Duration::ZERO, Instant::now()),
@@ -113,7 +119,7 @@ fn resume(
     encryption: Encryption,
     schedule: &BaseSchedule,
     inventory: &mut Inventory,
-) -> Result<(Option<BackupChain>, Encryption), FollowError> {
+) -> Result<(Option<BackupChain>, HistoryGuard, Encryption), FollowError> {
     if let Err(error) = remove_abandoned(directory, |name| BackupPart::parse(name.into()).is_some()) {
         log::warn!(target: LOG_TARGET, "a half-written base of an earlier run can't be removed: {error}");
     }
@@ -136,7 +142,8 @@ fn resume(
         log::warn!(target: LOG_TARGET, "{why}; a new base begins");
         chain.base_bytes = None;
     }
-    Ok((chain, keyring.into_encryption()?))
+    let guard = HistoryGuard::read(directory, &catalog, &mut keyring);
+    Ok((chain, guard, keyring.into_encryption()?))
 }
 
 /// The backup chain to which the service appends.
@@ -188,11 +195,9 @@ impl BackupChain {
     /// Why `page` does not continue this backup chain.
     fn gap_before(&self, page: &LogPage) -> Option<&'static str> {
         if self.journal.cluster() != page.cluster {
-            Some("another cluster answers")
+            Some("a restore or a recovery has replaced the cluster")
         } else if page.is_gone {
             Some("no node has the next entry")
-        } else if self.journal.is_contradicted_by(page) {
-            Some("the nodes have gone back to an earlier state")
         } else {
             self.is_broken.then_some("files of the backup are lost")
         }
@@ -243,6 +248,7 @@ struct FollowService {
     schedule: BaseSchedule,
     host: Box<dyn ServiceHost>,
     chain: Option<BackupChain>,
+    guard: HistoryGuard,
     job: Option<BaseJob>,
     /// The date in the last page, and when it arrived. Bases get their dates from the cluster, like the entries.
     node_clock: Option<(u64, Instant)>,
@@ -264,7 +270,11 @@ impl FollowService {
         let mut result = Ok(());
         while !self.cancellation.is_set() {
             let next_turn = match self.turn() {
-                Ok(next_turn) => {
+                Ok(ControlFlow::Break(other)) => {
+                    result = Err(FollowError::OtherHistory(other));
+                    break;
+                }
+                Ok(ControlFlow::Continue(next_turn)) => {
                     if self.policy.on_success() {
                         log::info!(target: LOG_TARGET, "the changes are stored again");
                     }
@@ -325,7 +335,7 @@ impl FollowService {
     }
 
     /// Returns the time of the next turn.
-    fn turn(&mut self) -> Result<Instant, BackupError> {
+    fn turn(&mut self) -> Result<ControlFlow<OtherHistory, Instant>, BackupError> {
         if self.job.as_ref().is_some_and(BaseJob::is_finished) {
             self.finish_base();
         }
@@ -336,25 +346,34 @@ impl FollowService {
         let page = self.log.poll(cluster, self.next_poll())?;
         self.node_clock = Some((page.date_ms, Instant::now()));
         checked?;
+        if let Some(chain) = self.chain.as_ref().filter(|chain| chain.journal.is_contradicted_by(&page)) {
+            return Ok(ControlFlow::Break(self.guard.on_reset(&chain.journal.namer.series)?));
+        }
         if self.chain.as_ref().is_none_or(|chain| chain.gap_before(&page).is_some()) {
-            self.begin_chain(&page)?;
-            return Ok(Instant::now());
+            return Ok(self.begin_chain(&page)?.map_continue(|()| Instant::now()));
         }
         let is_complete = self.store(page, asked_at)?;
         self.remove_outdated();
         if let Err(failure) = self.begin_due_base() {
             self.base_failures.record(failure, &*self.host);
         }
-        Ok(if is_complete { asked_at + POLL_INTERVAL } else { asked_at })
+        Ok(ControlFlow::Continue(if is_complete { asked_at + POLL_INTERVAL } else { asked_at }))
     }
 
     /// Returns whether the page is complete.
     fn store(&mut self, page: LogPage, asked_at: Instant) -> Result<bool, BackupError> {
         let chain = self.chain.as_mut().expect("the page continues a chain");
         let is_complete = chain.journal.is_completed_by(&page);
+        let (cluster, revision) = (page.cluster, page.revision);
+        if chain.stored_at.is_none() {
+            self.guard.on_continued(&chain.journal.namer.series)?;
+        }
         if !page.entries.is_empty() || chain.stored_at.is_none_or(|at| at.elapsed() >= IDLE_INTERVAL) {
             chain.journal.store(page, &self.encryption, &mut self.inventory)?;
             chain.stored_at = Some(asked_at);
+        }
+        if is_complete {
+            self.guard.on_stored(HistoryPosition { cluster, last: chain.journal.last(), revision });
         }
         if is_complete && chain.base_bytes.is_some() {
             self.lag = (Duration::ZERO, asked_at);
@@ -363,11 +382,18 @@ impl FollowService {
     }
 
     /// `page` does not continue the present backup chain, if there is one.
-    fn begin_chain(&mut self, page: &LogPage) -> Result<(), BackupError> {
+    fn begin_chain(&mut self, page: &LogPage) -> Result<ControlFlow<OtherHistory>, BackupError> {
         self.finish_base();
         let catalog = Catalog::read(self.directory.path())?;
         let download = self.begin_image()?;
-        let mut namer = PartNamer::for_new_chain(self.directory.path(), &catalog, names::series(&download));
+        let series = names::series(&download);
+        let position =
+            HistoryPosition { cluster: download.cluster, last: download.last, revision: download.revision() };
+        if let Some(other) = self.guard.refusal(&series, position)? {
+            return Ok(ControlFlow::Break(other));
+        }
+        self.guard.on_stored(position);
+        let mut namer = PartNamer::for_new_chain(self.directory.path(), &catalog, series);
         if let Some(earlier) = &self.chain {
             namer.skip(&earlier.journal.namer);
             let why = earlier.gap_before(page).expect("the page does not continue the chain");
@@ -377,7 +403,7 @@ impl FollowService {
         let chain = BackupChain::new(ChangesJournal::new(namer, start), &catalog, &self.schedule);
         let kind = chain.due_base(&self.schedule).expect("a new chain has no base");
         self.chain = Some(chain);
-        self.start_job(download, kind)
+        self.start_job(download, kind).map(ControlFlow::Continue)
     }
 
     fn begin_due_base(&mut self) -> Result<(), BackupError> {

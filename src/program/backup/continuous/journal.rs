@@ -137,9 +137,10 @@ impl ChangesJournal {
         self.append(&StoredPage { date_ms, checkpoint, entries }, encryption, inventory)
     }
 
-    /// Whether the node has another entry at the index of the last stored entry.
+    /// Whether a node of the same cluster has another entry at the index of the last stored entry.
     pub fn is_contradicted_by(&self, page: &LogPage) -> bool {
-        self.end.checksum.zip(page.after_checksum).is_some_and(|(stored, told)| stored != told)
+        page.cluster == self.cluster()
+            && self.end.checksum.zip(page.after_checksum).is_some_and(|(stored, told)| stored != told)
     }
 
     /// Whether the node has no entries after this page.

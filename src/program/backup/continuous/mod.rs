@@ -18,7 +18,8 @@
 //! | `changes` | the format of a file of changes |
 //! | `base` | writes a base on a thread, and opens one |
 //! | `journal` | appends to the changes of a backup chain, and finds their end after a restart |
-//! | `continuity` | reads how far the files of a backup chain reach |
+//! | `continuity` | reads how far the files of a backup chain reach, and which chains share a history |
+//! | `guard` | keeps another history out of the directory |
 //! | `follow` | the loop of the service |
 //! | `replay` | applies changes to a base |
 //! | `search` | point-in-time recovery: finds a base, and builds the state of one moment |
@@ -31,6 +32,7 @@ mod catalog;
 mod changes;
 mod continuity;
 mod follow;
+mod guard;
 mod journal;
 mod key_history;
 mod lost_access;
@@ -40,6 +42,7 @@ mod verification;
 
 pub use changes::ChangesError;
 pub use follow::{BaseSchedule, CHANGES_BYTES_MIN, FollowError, ResumeError, follow};
+pub use guard::OtherHistory;
 pub use lost_access::LostAccess;
 pub use replay::{RecoveryTarget, ReplayPosition, RestorePoint};
 pub use search::{EarlierCluster, Fallback, NearestPoints, SearchError, SearchPurpose, SearchWarning, state_at};

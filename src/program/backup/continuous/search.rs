@@ -1,7 +1,7 @@
 //! Finds the base for a moment, and builds the state of that moment. Changes nothing on disk.
 //!
 //! The search takes the newest backup chain that has the moment. In it, the replay begins with the last intact base
-//! before the moment.
+//! before the moment. The search refuses a target that fits several states: the end or a revision of several histories.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,7 +12,7 @@ use raftkv_kv::Store;
 use super::base::OpenBase;
 use super::catalog::{BackupPart, Catalog, without_base};
 use super::changes::ChangesReader;
-use super::continuity::last_date_ms;
+use super::continuity::{end_of, histories, start_of};
 use super::lost_access::{AccessSummary, LostAccess};
 use super::replay::{ChainReplay, RecoveryTarget, ReplayOutcome, ReplayPosition, RestorePoint};
 use crate::encryption::Keyring;
@@ -36,7 +36,7 @@ pub enum SearchWarning {
     LatestAccessUnknown,
     /// The state belongs to this cluster, and the directory also has a newer one.
     FromEarlierCluster(ClusterId),
-    /// The latest state belongs to the cluster `series`, but earlier clusters in the directory had data.
+    /// The latest state belongs to the cluster `series`, but earlier clusters or histories in the directory had data.
     FromNewerCluster {
         series: String,
         earlier: Vec<EarlierCluster>,
@@ -58,6 +58,9 @@ pub enum SearchError {
     Unreadable(#[from] ReadError),
     #[error("the backup does not have this moment")]
     NotFound(NearestPoints),
+    /// Has the end of each history with data, the oldest first.
+    #[error("the moment fits several histories")]
+    SeveralHistories(Vec<EarlierCluster>),
 }
 
 /// The restore points around a target that the backup does not have.
@@ -101,6 +104,9 @@ pub fn state_at(
         latest_access: BTreeMap::new(),
         highest_revision: Revision::ZERO,
     };
+    if !matches!(target, RecoveryTarget::Date(_)) {
+        search.check_histories(&catalog)?;
+    }
     let mut has_lost_end = false;
     for chain in catalog.chains().rev() {
         if target == RecoveryTarget::End && !chain.iter().any(BackupPart::is_base) {
@@ -115,7 +121,7 @@ pub fn state_at(
                 break;
             }
             ChainMatch::Reached(mut replay) => {
-                search.warn(&catalog, &chain[0].series, &replay);
+                search.warn(&catalog, &chain[0], &replay);
                 replay.position.highest_revision = search.highest_revision;
                 return Ok((replay.store, replay.position));
             }
@@ -156,6 +162,31 @@ struct PointSearch<'a> {
 }
 
 impl<'a> PointSearch<'a> {
+    /// Fails if the target fits several histories. The latest state may belong to an empty cluster that has formed after a disaster.
+    fn check_histories(&mut self, catalog: &Catalog) -> Result<(), SearchError> {
+        let histories = histories(catalog, &mut self.keyring);
+        if histories.len() < 2 {
+            return Ok(());
+        }
+        let mut fitting_count = 0;
+        let mut ends = Vec::new();
+        for (at, history) in histories.iter().enumerate() {
+            let end = history.iter().rev().find_map(|chain| self.describe_cluster(chain));
+            let competes = end.is_some() || at + 1 == histories.len();
+            if competes && history.iter().any(|chain| self.may_have_target(chain)) {
+                fitting_count += 1;
+            }
+            ends.extend(end);
+        }
+        if fitting_count > 1 { Err(SearchError::SeveralHistories(ends)) } else { Ok(()) }
+    }
+
+    fn may_have_target(&mut self, chain: &[BackupPart]) -> bool {
+        let RecoveryTarget::Revision(revision) = self.target else { return true };
+        start_of(chain, &mut self.keyring).is_some_and(|start| start.revision <= revision)
+            && end_of(chain, &mut self.keyring).is_some_and(|(end, _)| revision <= end.revision)
+    }
+
     /// Replays the end of the newest readable backup chain of a cluster. This comes before the search, so that only one
     /// state is in memory.
     fn record_latest_access(&mut self, chain: &[BackupPart]) -> Result<(), ReadError> {
@@ -174,29 +205,32 @@ impl<'a> PointSearch<'a> {
         Ok(())
     }
 
-    /// `replay` has reached the target in a backup chain of `series`.
-    fn warn(&mut self, catalog: &Catalog, series: &str, replay: &ChainReplay) {
+    /// `replay` has reached the target in the backup chain of `part`.
+    fn warn(&mut self, catalog: &Catalog, part: &BackupPart, replay: &ChainReplay) {
         self.warn_about_faults();
-        if catalog.parts.last().is_some_and(|newest| newest.series == series) {
-            self.warn_about_newer_cluster(catalog);
+        if catalog.parts.last().is_some_and(|newest| newest.series == part.series) {
+            self.warn_about_newer_cluster(catalog, part.chain);
         } else {
             (self.on_warning)(SearchWarning::FromEarlierCluster(replay.position.cluster()));
         }
-        let latest = self.latest_access.get(series);
+        let latest = self.latest_access.get(&part.series);
         if let Some(loss) = latest.and_then(|latest| AccessSummary::from_store(&replay.store).loss_against(latest)) {
             (self.on_warning)(SearchWarning::LostAccess(loss));
         }
     }
 
-    /// After a disaster, nodes may form an empty cluster without users, and the service then follows that cluster.
-    fn warn_about_newer_cluster(&mut self, catalog: &Catalog) {
-        let Some(BackupPart { series: newest, .. }) = catalog.parts.last() else { return };
-        let earlier = catalog.chains().take_while(|chain| chain[0].series != *newest);
-        let earlier = Vec::from_iter(earlier.filter(|chain| chain.iter().any(BackupPart::is_base)));
-        let last_chains = earlier.chunk_by(|one, next| one[0].series == next[0].series).filter_map(<[_]>::last);
-        let earlier = Vec::from_iter(last_chains.filter_map(|chain| self.describe_cluster(chain)));
+    /// Warns if the backup chain with the number `found` belongs to the newest of several clusters or histories. Even a restore may have
+    /// gone back to an earlier moment, so the cluster before it can have later data.
+    fn warn_about_newer_cluster(&mut self, catalog: &Catalog, found: u64) {
+        let histories = histories(catalog, &mut self.keyring);
+        let mut clusters =
+            histories.iter().flat_map(|history| history.chunk_by(|one, next| one[0].series == next[0].series));
+        let Some(newest) = clusters.next_back().map(|chains| &chains[0][0]).filter(|first| first.chain <= found) else {
+            return;
+        };
+        let earlier = Vec::from_iter(clusters.filter_map(|chains| self.describe_cluster(chains.last()?)));
         if !earlier.is_empty() {
-            (self.on_warning)(SearchWarning::FromNewerCluster { series: newest.clone(), earlier });
+            (self.on_warning)(SearchWarning::FromNewerCluster { series: newest.series.clone(), earlier });
         }
     }
 
@@ -209,7 +243,8 @@ impl<'a> PointSearch<'a> {
         if self.has_stayed_empty(chain) {
             return None;
         }
-        Some(EarlierCluster { series: chain[0].series.clone(), last_date_ms: last_date_ms(chain, &mut self.keyring) })
+        let last_date_ms = end_of(chain, &mut self.keyring).map(|(_, date_ms)| date_ms);
+        Some(EarlierCluster { series: chain[0].series.clone(), last_date_ms })
     }
 
     /// Replays the backup chain only up to its first write. A cluster with users is not empty.
@@ -315,7 +350,7 @@ impl<'a> PointSearch<'a> {
             base.check().ok().map(|()| RestorePoint::from_base(&base))
         });
         match (self.before, after) {
-            (Some(_), None) => self.warn_about_newer_cluster(catalog),
+            (Some(_), None) => self.warn_about_newer_cluster(catalog, u64::MAX),
             // No base can be read. All files then have the same fault, such as a wrong key.
             (None, None) if !self.faults.is_empty() => return self.faults.swap_remove(0).into(),
             _ => {}

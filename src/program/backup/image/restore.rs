@@ -7,7 +7,7 @@
 //! |---|---|
 //! | keys, values and their revisions | as in the image |
 //! | last entry, feature level, cluster time | as in the image. The log begins after that entry |
-//! | cluster id | new, so that no node of the old cluster talks to this one |
+//! | cluster id | new, so that no node of the old cluster talks to this one. Under the old name, it keeps the lineage |
 //! | members | the new node alone, with the id of its new directory |
 //! | revision | far above that of the image: see [`RevisionFloor`] |
 //! | first readable revision | the new revision |
@@ -92,7 +92,8 @@ impl<R: Read> Restoring<R> {
         floor: RevisionFloor,
     ) -> Result<Restoring<R>, RestoreError> {
         let revision = floor.first_revision(image.about().revision, image.head().taken_ms);
-        let about = in_new_cluster(image.about(), revision, &data_dir, address)?;
+        let cluster = new_cluster_id(&image, &data_dir)?;
+        let about = in_new_cluster(image.about(), cluster, revision, &data_dir, address)?;
         Restoring::begin_as(image, data_dir, settings, about, Some(&BTreeSet::new()))
     }
 
@@ -248,15 +249,22 @@ fn check_level(image: &SnapshotAbout) -> Result<(), RestoreError> {
     Ok(())
 }
 
+/// A copy with another name, such as a drill, replaces no cluster. etcd's snapshots name no cluster, and all have the id 0.
+fn new_cluster_id(image: &ImageReader<impl Read>, data_dir: &DataDir) -> io::Result<ClusterId> {
+    let (old, random) = (image.about().members.1.cluster, random_u128()?);
+    let is_successor = old != ClusterId(0) && data_dir.cluster_name() == image.head().cluster_name;
+    Ok(if is_successor { old.for_successor(random) } else { ClusterId(random) })
+}
+
 fn in_new_cluster(
     image: &SnapshotAbout,
+    cluster: ClusterId,
     revision: Option<Revision>,
     data_dir: &DataDir,
     address: &str,
 ) -> Result<SnapshotAbout, RestoreError> {
     check_level(image)?;
     let revision = revision.ok_or_else(|| unsuitable(format!("no cluster reaches its revision {}", image.revision)))?;
-    let cluster = ClusterId(random_u128()?);
     let own = Member { id: data_dir.node(), instance: Some(data_dir.instance()), address: address.into() };
     let members = Members::new(cluster, vec![own]);
     let about = SnapshotAbout {

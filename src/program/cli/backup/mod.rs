@@ -67,7 +67,8 @@ Examples:
 raftkv manual backups explains the service, encryption, and how to restore.
 
 Exit status: 0 the backup is complete and durable, 1 it can't be written, 3 no node can provide it. With --every or \
---follow: 0 the service was stopped by a signal, 1 it can't start or log in.")]
+--follow: 0 the service was stopped by a signal, 1 it can't start or log in, or the directory of --follow has another \
+cluster's data.")]
 pub struct BackupArgs {
     /// The new file. A plain word needs an ending or a folder, as in monday.backup or ./monday. `-` writes to standard output
     #[arg(required_unless_present = "service", conflicts_with = "service")]

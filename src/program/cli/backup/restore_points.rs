@@ -17,6 +17,7 @@ use crate::when::When;
 
 /// Most users that a warning names.
 const NAMED_USERS_MAX: usize = 10;
+const AMBIGUOUS_MOMENT: &str = "ambiguous_moment";
 
 /// Builds the state at `when`, or else the latest state. Prints the warnings of the search.
 pub fn find(
@@ -33,8 +34,18 @@ pub fn find(
     let warn = |warning| print_error(&warning_text(warning, purpose));
     state_at(directory, target, purpose, keys.keyring(), &TerminalObserver, &warn).map_err(|error| match error {
         SearchError::Unreadable(error) => error.into(),
+        SearchError::SeveralHistories(ends) => {
+            let message = format!(
+                "{} has several clusters or histories, and {} fits more than one; name a date, or move the unwanted files away; {}",
+                directory.display(),
+                when.map_or("the latest moment".to_string(), wanted_text),
+                advice_for_each(&ends, purpose)
+            );
+            Refusal { code: AMBIGUOUS_MOMENT, message }
+        }
         SearchError::NotFound(nearest) => {
-            let (wanted, nearest) = (wanted_text(when), nearest_text(nearest, purpose));
+            let wanted = when.map_or("its end, because damage hides the latest changes".to_string(), wanted_text);
+            let nearest = nearest_text(nearest, purpose);
             let message = format!("{} can't restore {wanted}; {nearest}", directory.display());
             Refusal { code: "no_such_moment", message }
         }
@@ -54,11 +65,10 @@ fn exact_date(date_ms: u64) -> String {
     format!("@{}.{:03}", date_ms / 1000, date_ms % 1000)
 }
 
-fn wanted_text(when: Option<When>) -> String {
+fn wanted_text(when: When) -> String {
     match when {
-        Some(When::Revision(revision)) => format!("revision {revision}"),
-        Some(When::Date { unix_ms }) => precise_date(unix_ms),
-        None => "its end, because damage hides the latest changes".to_string(),
+        When::Revision(revision) => format!("revision {revision}"),
+        When::Date { unix_ms } => precise_date(unix_ms),
     }
 }
 
@@ -97,12 +107,16 @@ fn warning_text(warning: SearchWarning, purpose: SearchPurpose) -> String {
         }
         SearchWarning::FromEarlierCluster(cluster) => format!("this moment belongs to the earlier cluster {cluster}"),
         SearchWarning::FromNewerCluster { series, earlier } => format!(
-            "warning: the latest moment belongs to a newer cluster ({series}) than the rest of the directory, and may \
+            "warning: the latest moment belongs to a newer cluster or history ({series}) than the rest of the directory, and may \
              lack the earlier keys and users; {}",
-            Vec::from_iter(earlier.iter().map(|cluster| cluster_advice(cluster, purpose))).join("; ")
+            advice_for_each(&earlier, purpose)
         ),
         SearchWarning::LostAccess(loss) => lost_access_text(&loss),
     }
+}
+
+fn advice_for_each(clusters: &[EarlierCluster], purpose: SearchPurpose) -> String {
+    Vec::from_iter(clusters.iter().map(|cluster| cluster_advice(cluster, purpose))).join("; ")
 }
 
 fn cluster_advice(EarlierCluster { series, last_date_ms }: &EarlierCluster, purpose: SearchPurpose) -> String {

@@ -63,6 +63,10 @@ fn fail(directory: &str, error: &FollowError) -> Exit {
         FollowError::Resume(why) => {
             (format!("{directory}: {why}; go on as the backup was begun, or use a new directory"), Exit::Refused)
         }
+        FollowError::OtherHistory(why) => {
+            let way_out = "restore the cluster from this directory, or give the present data a new directory";
+            (format!("{directory}: {why}; {way_out}"), Exit::Refused)
+        }
         FollowError::Io(_) | FollowError::Unsupported => (error.to_string(), Exit::Refused),
     };
     print_error(&message);

@@ -10,7 +10,7 @@ pub const ROOT_WITH_LONG_TIMEOUT: &str = "raftkv() { \"$RAFTKV\" \"$@\" --timeou
 
 /// The option `--to` with the date that a message advises.
 #[track_caller]
-fn advised(said: &str) -> String {
+pub fn advised(said: &str) -> String {
     format!("--to @{}", said.split_once("--to @").expect(said).1.split(' ').next().unwrap())
 }
 
@@ -59,24 +59,4 @@ fn a_newer_cluster_causes_a_warning_and_raises_the_first_revision() {
     let earlier = site.succeed(&format!("raftkv restore backup --data-dir earlier --json {}", advised(&warned)));
     assert_eq!(object(&earlier)["restored"]["revision"], 3);
     assert!(SEEN < newer && newer < first(&earlier), "{earlier}");
-}
-
-#[test]
-fn no_advice_leads_to_an_empty_cluster_that_has_followed_the_real_one() {
-    let mut site = site(1);
-    let service = Service::start(&site, "");
-    service.await_bases(1);
-    await_stored(&site, "", count(&mut site.cluster.client(), 1..=3));
-    for bases in [2, 3] {
-        site.cluster.kill(1);
-        fs::remove_dir_all(site.cluster.data_dir(1)).unwrap();
-        site.cluster.start_all();
-        service.await_bases(bases);
-    }
-    service.stop();
-
-    let refused = site.expect("raftkv restore backup --data-dir new --to 999", 1, "choose the cluster first");
-    assert_eq!(refused.matches("--to").count(), 1, "{refused}");
-    let restored = site.succeed(&format!("raftkv restore backup --data-dir new --json {}", advised(&refused)));
-    assert_eq!(object(&restored)["restored"]["revision"], 3);
 }

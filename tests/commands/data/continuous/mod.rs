@@ -2,6 +2,7 @@
 
 mod advice;
 mod damage;
+mod histories;
 mod history;
 mod losses;
 mod moments;
@@ -121,6 +122,13 @@ fn files(site: &Site, ending: &str) -> Vec<PathBuf> {
     let mut paths: Vec<_> = paths.filter(|path| path.to_str().unwrap().ends_with(ending)).collect();
     paths.sort();
     paths
+}
+
+/// Gives the only node a new data directory with this command, and starts the node again.
+fn replace_data(site: &mut Site, command: &str) {
+    site.cluster.kill(1);
+    site.succeed(&format!("rm -r node1; {command}"));
+    site.cluster.start_all();
 }
 
 /// Starts a new cluster from the site's backup. Also returns the result of the restore.

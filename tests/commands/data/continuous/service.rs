@@ -58,7 +58,7 @@ fn a_revert_takes_a_moment_of_a_continuous_backup() {
 }
 
 /// Makes these nodes remove their log so far. Makes no revision.
-fn drop_log(site: &mut Site, nodes: &[usize]) {
+pub fn drop_log(site: &mut Site, nodes: &[usize]) {
     let mut client = site.cluster.client();
     let segments: Vec<_> = nodes.iter().map(|node| site.cluster.last_segment(*node)).collect();
     let ballast = Transaction::new().when(Condition::exists("absent")).then(Action::put("k", vec![1; 900_000]));
@@ -115,10 +115,8 @@ fn old_files_go_but_those_of_an_earlier_cluster_stay() {
     count(&mut site.cluster.client(), 1..=50);
     let service = Service::start(&site, "--every 1s --keep 2");
     service.await_bases(1);
-    site.cluster.kill(1);
-    fs::remove_dir_all(site.cluster.data_dir(1)).unwrap();
-    site.cluster.start_all();
-    service.await_log("another cluster answers", 1);
+    replace_data(&mut site, "raftkv restore backup --data-dir node1 --address $NODE");
+    service.await_log("has replaced the cluster", 1);
 
     let mut client = site.cluster.client();
     let last = count(&mut client, 1..=5);
@@ -130,46 +128,8 @@ fn old_files_go_but_those_of_an_earlier_cluster_stay() {
 
     let report = report(&site, "");
     assert_eq!((&report["ok"], &report["gaps"][0]["cause"]), (&true.into(), &"another_cluster".into()), "{report}");
-    assert!(spans(&report)[0] == (50, 50) && spans(&report)[1].0 >= 5, "{report}");
+    assert!(spans(&report)[0] == (50, 50) && spans(&report)[1].0 >= last.0, "{report}");
     assert!((2..=3).contains(&report["spans"][1]["bases"].as_u64().unwrap()), "{report}");
     site.expect("raftkv export --from backup --to 50 --output old", 0, "belongs to the earlier cluster");
     site.expect("raftkv export --from backup", 0, "PUT n 7\n");
-}
-
-#[test]
-fn data_directories_that_were_put_back_begin_a_new_chain() {
-    // The stored changes end with an entry, or they have none after their base.
-    for stored_after_base in [3, 0] {
-        let mut site = site(1);
-        count(&mut site.cluster.client(), 1..=1);
-        site.cluster.stop(1);
-        let data_dir = site.cluster.data_dir(1).display().to_string();
-        site.succeed(&format!("cp -a '{data_dir}' copy"));
-        site.cluster.start_all();
-        let mut client = site.cluster.client().without_session();
-        let mut last = count(&mut client, 2..=9);
-        let service = Service::start(&site, "");
-        service.await_bases(1);
-        (0..stored_after_base).for_each(|_| last = client.put("first", "life").unwrap());
-        await_stored(&site, "", last);
-        eventually("a page is stored", || files(&site, ".changes").len() == 1);
-        service.stop();
-
-        site.cluster.stop(1);
-        site.succeed(&format!("rm -r '{data_dir}' && mv copy '{data_dir}'"));
-        site.cluster.start_all();
-        let mut client = site.cluster.client().without_session();
-        let end = (0..20).map(|_| client.put("second", "life").unwrap()).last().unwrap();
-        let service = Service::start(&site, "");
-        service.await_log("a gap follows", 1);
-        await_stored(&site, "", end);
-        service.stop();
-        let report = report(&site, "");
-        assert_eq!((spans(&report), &report["ok"]), (vec![(9, last.0), (end.0, end.0)], &true.into()), "{report}");
-        assert_counted(&site, "", &[9]);
-
-        fs::remove_file(files(&site, "base").pop().unwrap()).unwrap();
-        site.expect("raftkv verify backup", 0, "no base comes before these changes");
-        site.expect("raftkv export --from backup --output old", 0, "no base comes before these changes");
-    }
 }
