@@ -184,7 +184,7 @@ impl ChangesJournal {
 }
 
 /// `None`: the entry has no commands, or no date.
-fn date_of(entry: &Entry) -> Option<u64> {
+pub fn date_of(entry: &Entry) -> Option<u64> {
     let envelope = (entry.kind == EntryKind::Commands).then(|| read_envelope(&entry.data))?;
     envelope.ok().map(|envelope| envelope.date_ms).filter(|date_ms| *date_ms != 0)
 }

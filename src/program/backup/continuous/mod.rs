@@ -23,6 +23,7 @@
 //! | `follow` | the loop of the service |
 //! | `replay` | applies changes to a base |
 //! | `search` | point-in-time recovery: finds a base, and builds the state of one moment |
+//! | `dates` | finds out whether a jump of a clock has made a date ambiguous |
 //! | `lost_access` | the changes of users that an earlier moment lacks |
 //! | `verification` | `raftkv verify`: the restore windows, the gaps and the damage |
 //! | `key_history` | collects the versions of one key during a verification |
@@ -31,6 +32,7 @@ mod base;
 mod catalog;
 mod changes;
 mod continuity;
+mod dates;
 mod follow;
 mod guard;
 mod journal;
@@ -38,6 +40,8 @@ mod key_history;
 mod lost_access;
 mod replay;
 mod search;
+#[cfg(test)]
+mod tests;
 mod verification;
 
 pub use changes::ChangesError;

@@ -72,6 +72,8 @@ pub enum RecoveryTarget {
     Revision(Revision),
     /// Before the first entry with a later date.
     Date(u64),
+    /// Right after the entry at this index.
+    Entry(LogIndex),
     /// Before the file that begins with the base at this index.
     Base(LogIndex),
     End,
@@ -95,6 +97,10 @@ pub struct ChainReplay<'a> {
     files: VecDeque<BackupPart>,
     /// The last point at which the state was compared.
     checked: RestorePoint,
+    /// The dates of the last entry, and of the last base or checkpoint. The position has the later of the two. The latest of all dates
+    /// would stay in the future after a clock was ahead.
+    entry_date_ms: u64,
+    checkpoint_date_ms: u64,
     /// False after an entry was applied command by command. The history may then label its changes in other groups.
     is_digest_exact: bool,
     /// Whether the base is encrypted. Anybody could have written a plain file beside it.
@@ -138,6 +144,8 @@ impl<'a> ChainReplay<'a> {
             position,
             files,
             checked: point,
+            entry_date_ms: 0,
+            checkpoint_date_ms: point.date_ms,
             is_digest_exact: true,
             is_encrypted: base.is_encrypted,
             has_lost_end: false,
@@ -202,6 +210,7 @@ impl<'a> ChainReplay<'a> {
     fn has_reached(&self, target: RecoveryTarget) -> bool {
         match target {
             RecoveryTarget::Revision(revision) => self.position.point.revision >= revision,
+            RecoveryTarget::Entry(index) => self.position.last.index >= index,
             RecoveryTarget::Base(index) => {
                 self.position.last.index >= index && self.files.front().is_none_or(|next| next.index >= index)
             }
@@ -276,6 +285,9 @@ impl<'a> ChainReplay<'a> {
             if let Some(stop) = self.apply_entry(entry, page.date_ms, target)? {
                 return Ok(Some(stop));
             }
+            if target == RecoveryTarget::Entry(entry.index) {
+                return Ok(Some(ReplayOutcome::Reached));
+            }
             on_state(&self.store);
         }
         let Some(checkpoint) = page.checkpoint.filter(|_| end.index == self.position.last.index) else {
@@ -285,7 +297,8 @@ impl<'a> ChainReplay<'a> {
         if checkpoint.revision != view.revision() || (self.is_digest_exact && checkpoint.digest != view.digest()) {
             return Ok(Some(ReplayOutcome::Diverged(self.checked)));
         }
-        self.position.point.date_ms = self.position.point.date_ms.max(page.date_ms);
+        self.checkpoint_date_ms = page.date_ms;
+        self.position.point.date_ms = page.date_ms.max(self.entry_date_ms);
         self.checked = self.position.point;
         Ok(None)
     }
@@ -326,8 +339,9 @@ impl<'a> ChainReplay<'a> {
             _ => drop(apply(&mut self.store, entry, Results::Unwanted).map_err(|error| error.to_string())?),
         }
         position.last = entry.id();
+        self.entry_date_ms = date_ms;
         position.point =
-            RestorePoint { revision: self.store.view().revision(), date_ms: position.point.date_ms.max(date_ms) };
+            RestorePoint { revision: self.store.view().revision(), date_ms: date_ms.max(self.checkpoint_date_ms) };
         if target == RecoveryTarget::Revision(position.point.revision) {
             position.point.date_ms = date_ms;
             return Ok(Some(ReplayOutcome::Reached));

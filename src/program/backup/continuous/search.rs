@@ -1,7 +1,8 @@
 //! Finds the base for a moment, and builds the state of that moment. Changes nothing on disk.
 //!
 //! The search takes the newest backup chain that has the moment. In it, the replay begins with the last intact base
-//! before the moment. The search refuses a target that fits several states: the end or a revision of several histories.
+//! before the moment. The search refuses a target that fits several states: the end or a revision of several histories, or an
+//! ambiguous date.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,6 +14,7 @@ use super::base::OpenBase;
 use super::catalog::{BackupPart, Catalog, without_base};
 use super::changes::ChangesReader;
 use super::continuity::{end_of, histories, start_of};
+use super::dates::{ChainPosition, find_ambiguity};
 use super::lost_access::{AccessSummary, LostAccess};
 use super::replay::{ChainReplay, RecoveryTarget, ReplayOutcome, ReplayPosition, RestorePoint};
 use crate::encryption::Keyring;
@@ -61,6 +63,8 @@ pub enum SearchError {
     /// Has the end of each history with data, the oldest first.
     #[error("the moment fits several histories")]
     SeveralHistories(Vec<EarlierCluster>),
+    #[error("a clock has gone back, so the date fits the revisions {first} to {last}")]
+    AmbiguousDate { first: Revision, last: Revision },
 }
 
 /// The restore points around a target that the backup does not have.
@@ -104,8 +108,9 @@ pub fn state_at(
         latest_access: BTreeMap::new(),
         highest_revision: Revision::ZERO,
     };
-    if !matches!(target, RecoveryTarget::Date(_)) {
-        search.check_histories(&catalog)?;
+    match target {
+        RecoveryTarget::Date(date_ms) => search.check_date(&catalog, date_ms)?,
+        _ => search.check_histories(&catalog)?,
     }
     let mut has_lost_end = false;
     for chain in catalog.chains().rev() {
@@ -185,6 +190,24 @@ impl<'a> PointSearch<'a> {
         let RecoveryTarget::Revision(revision) = self.target else { return true };
         start_of(chain, &mut self.keyring).is_some_and(|start| start.revision <= revision)
             && end_of(chain, &mut self.keyring).is_some_and(|(end, _)| revision <= end.revision)
+    }
+
+    fn check_date(&mut self, catalog: &Catalog, date_ms: u64) -> Result<(), SearchError> {
+        let Some([first, last]) = find_ambiguity(catalog, date_ms, &mut self.keyring, self.observer)? else {
+            return Ok(());
+        };
+        let (first, last) = (self.revision_at(first)?, self.revision_at(last)?);
+        if first == last { Ok(()) } else { Err(SearchError::AmbiguousDate { first, last }) }
+    }
+
+    /// The revision at this position, or the nearest one that can be restored.
+    fn revision_at(&mut self, ChainPosition { chain, index }: ChainPosition) -> Result<Revision, ReadError> {
+        let mut bases = chain.iter().filter(|part| part.is_base());
+        let base = bases.clone().rfind(|base| base.index <= index).or_else(|| bases.next());
+        let base = OpenBase::open(base.ok_or_else(|| without_base(chain))?, &mut self.keyring)?;
+        let mut replay = ChainReplay::begin(base, chain, self.observer)?;
+        replay.run(RecoveryTarget::Entry(index), &mut self.keyring)?;
+        Ok(replay.position.point.revision)
     }
 
     /// Replays the end of the newest readable backup chain of a cluster. This comes before the search, so that only one

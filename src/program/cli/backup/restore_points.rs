@@ -6,6 +6,7 @@ use raftkv_backup::continuous::{
     EarlierCluster, Fallback, LostAccess, NearestPoints, RecoveryTarget, ReplayPosition, RestorePoint, SearchError,
     SearchPurpose, SearchWarning, state_at,
 };
+use raftkv_base::Revision;
 use raftkv_kv::Store;
 use serde_json::{Value, json};
 
@@ -43,6 +44,10 @@ pub fn find(
             );
             Refusal { code: AMBIGUOUS_MOMENT, message }
         }
+        SearchError::AmbiguousDate { first, last } => {
+            let date = wanted_text(when.expect("only a date can be ambiguous"));
+            Refusal { code: AMBIGUOUS_MOMENT, message: ambiguous_date_text(&date, first, last) }
+        }
         SearchError::NotFound(nearest) => {
             let wanted = when.map_or("its end, because damage hides the latest changes".to_string(), wanted_text);
             let nearest = nearest_text(nearest, purpose);
@@ -70,6 +75,13 @@ fn wanted_text(when: When) -> String {
         When::Revision(revision) => format!("revision {revision}"),
         When::Date { unix_ms } => precise_date(unix_ms),
     }
+}
+
+/// The refusal of a date, for a backup and for the cluster's history.
+pub fn ambiguous_date_text(date: &str, first: Revision, last: Revision) -> String {
+    format!(
+        "a leader's clock has gone back, so {date} (local time) fits both revision {first} and revision {last}; name a revision"
+    )
 }
 
 fn nearest_text(NearestPoints { before, after, fallback }: NearestPoints, purpose: SearchPurpose) -> String {

@@ -20,6 +20,7 @@ use super::{Failure, key_without_backup, present_keys, query_past, run, unexpect
 use crate::access::own;
 use crate::backup::file::{Refusal, open_backup};
 use crate::backup::key_args::KeyArgs;
+use crate::backup::restore_points::ambiguous_date_text;
 use crate::output::print_error;
 use crate::output::progress::Progress;
 use crate::output::readable::precise_date;
@@ -129,13 +130,9 @@ fn revision_at(client: &mut Client, date_ms: u64) -> Result<Revision, Failure> {
     let date = precise_date(date_ms);
     match *answer {
         PastAnswer::Revision(DatedRevision::Found(revision)) => Ok(revision),
-        PastAnswer::Revision(DatedRevision::Ambiguous { first, last }) => Err(Failure::new(
-            ErrorCode::BadArguments.as_str(),
-            format!(
-                "a leader's clock has gone back, so {date} (local time) fits both revision {first} and revision {last}; name a \
-                 revision"
-            ),
-        )),
+        PastAnswer::Revision(DatedRevision::Ambiguous { first, last }) => {
+            Err(Failure::new(ErrorCode::BadArguments.as_str(), ambiguous_date_text(&date, first, last)))
+        }
         PastAnswer::Revision(DatedRevision::TooOld { oldest_date_ms }) => {
             let first_date = oldest_date_ms.map(|ms| format!(", and its first date is {}", precise_date(ms)));
             let message = format!(
