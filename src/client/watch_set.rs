@@ -245,9 +245,10 @@ impl WatchSet {
 
     /// Sends updates until the node's copy equals the set.
     ///
-    /// A rebuild sends the existing watches again, but the user may have lost the permission for one of them. The node
-    /// then refuses the whole update. This function halves the update until it has found the refused watch, and ends
-    /// only that watch. If the node refuses a watch that the caller is adding now, this function returns the error.
+    /// A rebuild sends the existing watches again, but the user may have lost the permission for one of them. Or the
+    /// node belongs to another cluster, which lacks the revision of a watch. The node then refuses the whole update. This
+    /// function halves the update until it has found the refused watch, and ends only that watch. If the node refuses a
+    /// watch that the caller is adding now, this function returns the error.
     fn send_updates(&mut self) -> Result<(), Error> {
         let mut additions_max = lowered!(WATCH_SET_CALL_WATCHES_MAX);
         loop {
@@ -259,7 +260,9 @@ impl WatchSet {
             let first_old_id = update.add.first().map(|(id, _)| *id).filter(|id| *id <= self.last_returned_id);
             match (self.send_update(&update), first_old_id) {
                 (Ok(()), _) => additions_max = lowered!(WATCH_SET_CALL_WATCHES_MAX).min(2 * additions_max),
-                (Err(Error::Refused(error)), Some(id)) if error.code == ErrorCode::PermissionDenied => {
+                (Err(Error::Refused(error)), Some(id))
+                    if matches!(error.code, ErrorCode::PermissionDenied | ErrorCode::RevisionCompacted) =>
+                {
                     additions_max = update.add.len().div_ceil(2);
                     if update.add.len() == 1 {
                         self.end_watch(id, error);

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use raftkv_api as api;
-use raftkv_api::{Change, ErrorCode, Outcome, Watch, WatchCursor};
+use raftkv_api::{Change, ChangePage, ErrorCode, KeyRange, Outcome, Request, Watch, WatchCursor};
 use raftkv_base::Revision;
 
 use super::settings::TIMEOUT_MAX;
@@ -31,6 +31,7 @@ pub(super) enum Backlog {
 #[derive(Debug)]
 pub struct Watcher {
     client: Client,
+    range: KeyRange,
     /// The start of the next poll.
     cursor: WatchCursor,
     /// The received changes that the caller has not taken yet. They fill at most one page, unless a single revision
@@ -71,6 +72,7 @@ impl Client {
         let client = self.clone();
         let mut watcher = Watcher {
             client,
+            range: watch.range.clone(),
             cursor: WatchCursor::new(watch),
             received: VecDeque::new(),
             highest_revision: Revision::ZERO,
@@ -173,9 +175,26 @@ impl Watcher {
             return Err(error.clone());
         }
         let request = self.cursor.request(wait);
-        let (revision, page) = match self.client.call(&request) {
+        let answer = self.ask(&request);
+        // Another cluster refuses a revision that it lacks. Only an answer shows that cause, so ask without a revision.
+        let has_begun = self.cluster.is_some() || self.highest_revision > Revision::ZERO;
+        if has_begun
+            && self.final_error.is_none()
+            && answer.as_ref().is_err_and(|error| error.is(ErrorCode::RevisionCompacted))
+        {
+            self.ask(&WatchCursor::new(Watch::range(self.range.clone())).request(Duration::ZERO))?;
+        }
+        let Some((revision, page)) = answer? else { return Ok(Backlog::Possible) };
+        self.cursor.advance(revision, &page);
+        self.received.extend(page.changes);
+        Ok(if page.next > revision { Backlog::Empty } else { Backlog::Possible })
+    }
+
+    /// Sends a poll, and checks that the watcher's cluster has answered. `None`: the caller must poll again.
+    fn ask(&mut self, request: &Request) -> Result<Option<(Revision, Box<ChangePage>)>, Error> {
+        let (revision, page) = match self.client.call(request) {
             Ok(Outcome::Changes { revision, page }) => (revision, page),
-            Ok(other) => return Err(self.client.on_mismatched_answer(&request, &other)),
+            Ok(other) => return Err(self.client.on_mismatched_answer(request, &other)),
             Err(error) => {
                 // The next poll may reach another cluster. Make that poll a linearizable read. The check below then
                 // notices if the revision has decreased.
@@ -190,7 +209,7 @@ impl Watcher {
             }
             (Some(_), Some(_)) => {}
             // The client can't tell which cluster has sent the page. Drop the page, so that the next poll reads it again.
-            (Some(_), None) => return Ok(Backlog::Possible),
+            (Some(_), None) => return Ok(None),
             (None, answering) => self.cluster = answering.map(String::from),
         }
         // A poll without a wait is a linearizable read, so its revision never goes back within one cluster. A waiting poll
@@ -201,9 +220,7 @@ impl Watcher {
             return Err(self.end_in_other_cluster(&why));
         }
         self.highest_revision = self.highest_revision.max(revision);
-        self.cursor.advance(revision, &page);
-        self.received.extend(page.changes);
-        Ok(if page.next > revision { Backlog::Empty } else { Backlog::Possible })
+        Ok(Some((revision, page)))
     }
 
     /// Ends the watch for good, and returns the error for the caller.

@@ -103,11 +103,9 @@ impl<'a> View<'a> {
         if from > quiet_after || (from <= self.oldest_revision() && self.is_unchanged_key(&watch.range, from)) {
             return Ok(ChangePage::new(Vec::new(), self.revision().next(), Bytes::new()));
         }
-        // Only etcd's calls ask for signals, or in older nodes for leases. They may lack the previous values of their first revision.
-        let of_oldest = self
-            .history()
-            .filter(|_| poll.with_leases || poll.only_signals)
-            .and_then(|history| history.changes_of_oldest(from, from_key));
+        // etcd's calls may lack the previous values of their first revision.
+        let of_oldest =
+            self.history().filter(|_| poll.is_for_etcd()).and_then(|history| history.changes_of_oldest(from, from_key));
         let history = self
             .history()
             .filter(|history| history.oldest() < from || of_oldest.is_some() || mutant(Guard::WatchGapReported));

@@ -15,7 +15,7 @@ use raftkv_api::{Error, ErrorCode, KeyRange, SetId, Watch, WatchSetCall, WatchSe
 use raftkv_base::limits::{SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX, WATCH_SET_CALL_WATCHES_MAX, WATCH_SET_WATCHES_MAX};
 use raftkv_base::{Revision, lowered};
 use raftkv_interthread::events::{Origin, ReplyAddress};
-use raftkv_interthread::reads::{Permit, revision_error};
+use raftkv_interthread::reads::{Permit, check_watch_start, revision_error};
 use raftkv_interthread::watch_index::WatchIndex;
 use raftkv_kv::{KeyChange, RevisionError, View};
 
@@ -172,6 +172,7 @@ impl ConnectionSets {
     pub fn change(&mut self, origin: &Origin, permit: &Permit<'_, WatchSetCall>) -> Result<(), Error> {
         let (view, call) = (permit.view(), permit.read());
         let open = self.open.get_mut(&origin.address).ok_or_else(no_such_set)?;
+        call.add.iter().try_for_each(|(_, watch)| check_watch_start(watch, view.revision()))?;
         open.check_limits(call, view)?;
         let added_bytes: usize = call.add.iter().map(|(_, watch)| watch_bytes(&watch.range)).sum();
         if !self.index.lock().reserve_bytes(added_bytes) {

@@ -5,13 +5,14 @@
 //! of key ranges. A poll without events is *parked*. When a key of the set changes, consensus sends a *signal* through
 //! the watch index. The poll then becomes *due*, and a batch searches the history for its events.
 //!
-//! The engine passes three kinds of requests on to consensus:
+//! The engine passes four kinds of requests on to consensus:
 //!
 //! | request | reason |
 //! |---|---|
 //! | a call that adds or removes watches | Consensus confirms the call like a read. The engine then changes the set. |
 //! | a poll without the right to read | This node may lag behind a new grant. Consensus also audits the refusal. |
 //! | a poll that this node's state can't serve | Consensus knows the cause, and builds the error. |
+//! | a poll from beyond this node's next revision | This node may lag. Consensus answers like a read, and refuses the poll only if the cluster lacks that revision too. |
 
 use std::sync::Arc;
 use std::time::Duration;

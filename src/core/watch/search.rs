@@ -64,6 +64,10 @@ impl PollSearch<'_> {
         let PollSearch { poll, view, .. } = *self;
         let Ok(permit) = Permit::new(view, poll.origin.requester.caller, request) else { return Verdict::AskConsensus };
         let present = view.revision();
+        // Only a linearizable read can tell whether this node lags, or whether the cluster lacks the revision.
+        if !poll.has_waited() && request.watch.from > Some(present.next()) && !request.is_for_etcd() {
+            return Verdict::AskConsensus;
+        }
         // A new poll may start at a compacted revision. Clients expect an error then, even if the poll's keys are
         // unchanged. So such a poll ignores the watch index and searches the history, which reports the error.
         let is_compacted = !poll.has_waited() && request.watch.from < view.compacted();

@@ -1,6 +1,7 @@
 //! Expiry, watches, locks and elections on real nodes, through each interface.
 
 mod expiry;
+mod future_watches;
 mod keep_alives;
 mod large_deletes;
 mod lasting_commands;

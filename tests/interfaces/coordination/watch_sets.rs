@@ -42,7 +42,7 @@ fn random_watch(random: &mut Random, revision: Revision) -> Watch {
         _ => KeyRange::between(random_key(random), "cc0z{"),
     };
     let range = if range.contains(&range.start) { range } else { KeyRange::default() };
-    let watch = Watch::range(range).from_revision(Revision(1 + random.below(revision.0 + 5)));
+    let watch = Watch::range(range).from_revision(Revision(1 + random.below(revision.0 + 1)));
     if random.below(2) == 0 { watch.with_previous() } else { watch }
 }
 

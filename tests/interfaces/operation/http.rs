@@ -113,10 +113,11 @@ fn watches_of_the_same_keys_get_the_events_from_their_own_revisions_on() {
         talk.hear(&format!("id: {}\n\n", from - 1));
         talk
     };
-    let (mut early, mut late) = ([2; 3].map(open), [3; 2].map(open));
+    let mut early = [2; 3].map(open);
     let event = |revision: u64| json!({ "event": "DELETE", "key": "w/a", "more": false, "revision": revision });
     site.succeed("raftkv delete w/a");
     early.iter_mut().for_each(|talk| talk.hear(&format!("id: 2\ndata: {}\n", event(2))));
+    let mut late = [3; 2].map(open);
     site.succeed("raftkv put w/a 3");
     for talk in early.iter_mut().chain(&mut late) {
         let next = std::iter::repeat_with(|| talk.line()).find(|line| line.starts_with("data:")).unwrap();

@@ -42,7 +42,7 @@ impl Watch {
         Watch { range, ..Watch::default() }
     }
 
-    /// Begins with the changes of `revision`.
+    /// Begins with the changes of `revision`. A revision beyond the store's next one gets `revision_compacted`.
     pub fn from_revision(self, revision: Revision) -> Watch {
         Watch { from: Some(revision), ..self }
     }
@@ -117,6 +117,12 @@ impl WatchPoll {
     #[doc(hidden)]
     pub fn signal(range: KeyRange, from: Revision, wait: Duration) -> WatchPoll {
         WatchPoll { watch: Watch::new(range, Some(from), false), wait, only_signals: true, ..WatchPoll::default() }
+    }
+
+    /// Only etcd's calls ask for signals, or in older nodes for leases.
+    #[doc(hidden)]
+    pub fn is_for_etcd(&self) -> bool {
+        self.only_signals || self.with_leases
     }
 
     /// Whether the node answers from its own state, and waits for a change. Any other poll is a linearizable read.

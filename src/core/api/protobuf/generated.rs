@@ -441,7 +441,8 @@ pub mod lease_command {
     }
 }
 /// One request of a watch. Any node answers it. The next poll repeats `next` and `next_key` of the answer in `from` and
-/// `from_key`. If the history no longer has the revision `from`, the answer is the error revision_compacted.
+/// `from_key`. If the history no longer has the revision `from`, the answer is the error revision_compacted. A `from` beyond
+/// the cluster's next revision gets the same error.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchPoll {
     #[prost(message, optional, tag = "1")]
@@ -490,7 +491,7 @@ pub struct NewWatch {
     pub id: u64,
     #[prost(message, optional, tag = "2")]
     pub range: ::core::option::Option<KeyRange>,
-    /// The first revision to deliver.
+    /// The first revision to deliver. If it is beyond the cluster's next revision, the call gets revision_compacted.
     #[prost(uint64, optional, tag = "3")]
     pub from: ::core::option::Option<u64>,
     #[prost(bool, tag = "4")]

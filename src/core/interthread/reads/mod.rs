@@ -17,7 +17,7 @@ mod served;
 mod sharded_lock;
 
 pub use permit::{CallerView, Permit};
-pub use refusals::{revision_error, routine_error, routine_outcome, transaction_error};
+pub use refusals::{check_watch_start, revision_error, routine_error, routine_outcome, transaction_error};
 pub use reply::reply;
 pub use samples::ReadSamples;
 pub use served::{AppliedState, Served, Unconfirmed};

@@ -1,13 +1,13 @@
 //! The sentences for the errors of the store. Reads and writes share them. Pure.
 
 use raftkv_api::quoting::{Quotes, key_text};
-use raftkv_api::{Error, ErrorCode, Outcome, RoutineResult};
+use raftkv_api::{Error, ErrorCode, Outcome, RoutineResult, Watch};
 use raftkv_auth::{ExceededQuota, QuotaBound};
 use raftkv_base::limits::{
     COMPARED_BYTES_PER_KEY, COMPARED_KEYS_MAX, LEASES_MAX, NUMBER_BYTES_MAX, ROUTINE_ANSWER_BYTES_MAX,
     ROUTINE_STORED_BYTES_MAX, TRANSACTION_ANSWER_BYTES_MAX, TRANSACTION_KEYS_MAX, TRANSACTION_REPLACED_BYTES_MAX,
 };
-use raftkv_base::mebibytes;
+use raftkv_base::{Revision, mebibytes};
 use raftkv_kv::{RevisionError, RoutineError, TransactionError};
 
 pub fn routine_outcome(result: Result<RoutineResult, RoutineError>) -> Result<Outcome, Error> {
@@ -93,6 +93,19 @@ pub fn transaction_error(refusal: &TransactionError) -> Error {
         }
     };
     Error::new(code, format!("{what}; nothing was changed; {way_out}"))
+}
+
+/// Refuses a watch from a revision beyond the next one. `current` must come from a linearizable read, because a node may lag.
+///
+/// Such a revision comes from another cluster, or from a history that a restore has replaced. Clients retry after
+/// `revision_future`, and would then miss all changes up to that revision. After `revision_compacted`, they read the keys again.
+pub fn check_watch_start(watch: &Watch, current: Revision) -> Result<(), Error> {
+    let Some(from) = watch.from.filter(|from| *from > current.next()) else { return Ok(()) };
+    let message = format!(
+        "the watch begins at revision {from}, but the store is only at revision {current}, so that revision may be from another \
+         cluster; read the keys again, and watch from the revision after that read"
+    );
+    Err(Error::new(ErrorCode::RevisionCompacted, message))
 }
 
 pub fn revision_error(error: RevisionError) -> Error {

@@ -6,7 +6,7 @@ use raftkv_base::limits::{FRAME_BYTES_MAX, RESULT_KEYS_MAX};
 use raftkv_base::{Revision, lowered};
 
 use super::Permit;
-use super::refusals::{revision_error, routine_outcome};
+use super::refusals::{check_watch_start, revision_error, routine_outcome};
 
 /// The bytes of a frame that are reserved for everything except the keys of a listing.
 const FRAME_SLACK_BYTES: usize = 4 * 1024;
@@ -41,6 +41,9 @@ fn read(permit: &Permit<'_, Request>) -> Result<Outcome, Error> {
         // it.
         Request::Routine(routine) => routine_outcome(view.read_routine(routine, 0, permit.listed_owner())),
         Request::Changes(poll) => {
+            if !poll.is_for_etcd() {
+                check_watch_start(&poll.watch, view.revision())?;
+            }
             let page = view.changes(poll, &mut 0).map_err(revision_error)?;
             Ok(Outcome::Changes { revision: view.revision(), page: Box::new(page) })
         }
