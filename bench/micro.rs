@@ -74,7 +74,7 @@ fn put(number: u64) -> Operation {
 fn envelope(commands: usize) -> Envelope {
     let command = |number| Command::from(put(number));
     let commands = (0..commands as u64).map(command).collect();
-    Envelope { version: ENVELOPE_VERSION, cluster_time_ms: 1, date_ms: 0, commands }
+    Envelope { version: ENVELOPE_VERSION, cluster_time_ms: 1, date_ms: 0, is_from_redis: false, commands }
 }
 
 /// Consecutive entries of one command each.
@@ -323,6 +323,7 @@ fn store(criterion: &mut Criterion) {
                     version: ENVELOPE_VERSION,
                     cluster_time_ms: 1,
                     date_ms: 0,
+                    is_from_redis: false,
                     commands: commands.to_vec(),
                 })
             };

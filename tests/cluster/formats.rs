@@ -127,10 +127,10 @@ fn a_directory_of_format_2_opens_with_every_key_and_revision_and_gets_the_new_fo
     cluster.start_all();
     check_contents(&cluster, contents);
     // All members of this cluster run the new version, so its next start finds the new format.
-    cluster.await_log(1, "feature level 21", 1);
+    cluster.await_log(1, "feature level 22", 1);
     assert_eq!(cluster.stop(1), Some(0));
     let identity = fs::read_to_string(cluster.data_dir(1).join("identity")).expect("the identity is text");
-    assert!(identity.contains("\nformat: 19 ("), "{identity}");
+    assert!(identity.contains("\nformat: 20 ("), "{identity}");
     cluster.start_all();
     check_contents(&cluster, contents);
 }
@@ -595,6 +595,23 @@ fn directories_of_format_19_open_with_a_pipeline_of_scripts_that_has_failed_half
             let found = client.get(key).unwrap().expect("the key is there");
             assert_eq!((&found.value[..], found.mod_revision), (value.as_bytes(), Revision(revision)), "{key}");
         }
+    });
+}
+
+/// Only Redis's clients have put keys, as both snapshots record. The later log has a flush of the key `flushed`, a transaction with a
+/// scan that raises `a`, and a delete of each of `large` and `small` if its number is below 50.
+#[test]
+fn directories_of_format_20_open_with_a_flush_and_conditions_on_numbers() {
+    let nodes =
+        [(1, include_str!("../golden/format-20/node1.txt")), (3, include_str!("../golden/format-20/node3.txt"))];
+    open_from_either_snapshot(nodes, [18, 19], |cluster| {
+        let mut client = cluster.client();
+        let values =
+            ["flushed", "a", "large", "small"].map(|key| client.get(key).unwrap().map(|found| found.value.to_vec()));
+        assert_eq!(values, [None, Some(b"2".to_vec()), Some(b"100".to_vec()), None]);
+        let is_redis_only = Instruction::when(vec![RoutineCondition::RedisOnly], Vec::new());
+        let Ok(Outcome::Routine(result)) = client.call(&is_redis_only.into()) else { panic!("the routine has failed") };
+        assert!(result.returned.has_held());
     });
 }
 

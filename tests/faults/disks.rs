@@ -225,7 +225,7 @@ fn each_node_answers_keep_alives_beside_a_blocked_write_while_all_disks_stall() 
     let long_timeout = ["--election-timeout-min-ms", "1500", "--election-timeout-max-ms", "2000"];
     let mut cluster = Processes::start_with(3, &long_timeout);
     let (leader, ttl) = (cluster.leader(), Duration::from_secs(3600));
-    cluster.await_log(leader, "feature level 21", 1);
+    cluster.await_log(leader, "feature level 22", 1);
     let id = cluster.client().grant_lease(ttl).unwrap();
     cluster.client().keep_lease(id).unwrap();
 
@@ -249,7 +249,7 @@ fn check_stall(nodes: usize, stalled: &[usize], unhealthy: &[usize], meanwhile: 
     let mut site =
         Site::prepare(nodes).start(&["--election-timeout-min-ms", "1500", "--election-timeout-max-ms", "2000"]);
     site.cluster.make_leader(1);
-    site.cluster.await_log(1, "feature level 21", 1);
+    site.cluster.await_log(1, "feature level 22", 1);
     let is_well = || site.shell("raftkv status --check --server $NODE").0 == 0;
     let passes = |node, path| site.shell(&format!("curl -f '{}{path}'", site.http(node))).0 == 0;
     eventually("the cluster is well", is_well);

@@ -107,7 +107,7 @@ pub use self::{
     monitoring::capacity::CapacityLimit,
     monitoring::close_reason::CloseReason,
     monitoring::reports::QuotaSummary,
-    requests::command::{Command, CommandKind, EntryTimes, Envelope},
+    requests::command::{Command, CommandKind, EntryTimes, Envelope, EnvelopeHead},
     requests::routine::{
         Attribute, Expiry, Instruction, InstructionFault, InstructionResult, Routine, RoutineCondition, RoutineResult,
     },

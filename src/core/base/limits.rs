@@ -12,7 +12,8 @@ pub const DATA_FORMAT_VERSION: u32 = data_format_of(PEER_PROTOCOL_LEVEL);
 /// The format that a directory gets before it holds an entry or a snapshot of this feature level.
 pub const fn data_format_of(level: u32) -> u32 {
     match level {
-        PIPELINES_LEVEL.. => 19,
+        REDIS_ONLY_LEVEL.. => 20,
+        PIPELINES_LEVEL => 19,
         WRITE_ORDER_LEVEL => 18,
         MARKED_LEASES_LEVEL => 17,
         REJOIN_LEVEL => 16,
@@ -73,11 +74,15 @@ pub const WRITE_ORDER_ENVELOPE_VERSION: u32 = 15;
 pub const LOGGED_RENEWALS_ENVELOPE_VERSION: u32 = 16;
 /// Version of an envelope with a routine that depends on the routine before it.
 pub const PIPELINES_ENVELOPE_VERSION: u32 = 17;
+/// Version of an envelope with a condition on a number.
+pub const NUMBER_CONDITIONS_ENVELOPE_VERSION: u32 = 18;
+/// Version of an envelope with a flush that spares the keys of other protocols, or with a scan that skips new keys.
+pub const REDIS_ONLY_ENVELOPE_VERSION: u32 = 19;
 /// The newest version of an envelope. A node that has to apply an unknown version stops; it never skips an entry.
-pub const ENVELOPE_VERSION_MAX: u32 = PIPELINES_ENVELOPE_VERSION;
+pub const ENVELOPE_VERSION_MAX: u32 = REDIS_ONLY_ENVELOPE_VERSION;
 /// The highest feature level that this program knows: which messages, log entries and files it can read. For their messages,
 /// two nodes use the lower of their levels.
-pub const PEER_PROTOCOL_LEVEL: u32 = 21;
+pub const PEER_PROTOCOL_LEVEL: u32 = 22;
 /// The first level with ReadIndex requests, with which a node asks its leader how far to apply the log. A node
 /// sends no such request to a leader of a lower level, because an unknown message would break the link.
 pub const READ_INDEX_LEVEL: u32 = 2;
@@ -151,6 +156,12 @@ pub const LOGGED_RENEWALS_LEVEL: u32 = 20;
 /// The first level at which a leader answers several ReadIndex requests of one follower. It also answers a connection's reads among
 /// its writes, and runs several of its scripts for one commit.
 pub const PIPELINES_LEVEL: u32 = 21;
+/// The first level at which the state records whether only Redis's clients have written its keys.
+pub const REDIS_ONLY_LEVEL: u32 = 22;
+/// The first level at which Redis's `SCAN` skips the keys that were created after its start.
+pub const FINITE_SCANS_LEVEL: u32 = 22;
+/// The first level with conditions on numbers.
+pub const NUMBER_CONDITIONS_LEVEL: u32 = 22;
 /// With a wrong clock, a restored cluster begins this many revisions after its backup. The old cluster has used some of them:
 /// with 100,000 writes a second, it uses this many in 115 days. No restored cluster begins below this revision.
 pub const RESTORE_REVISION_GAP: u64 = 1_000_000_000_000;

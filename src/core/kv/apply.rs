@@ -75,8 +75,7 @@ pub fn begin_apply(store: &mut Store, entry: &Entry, results: Results<'_>) -> Re
                 Results::WantedWithReads(reads) => (new_results(), Some(reads)),
                 Results::Unwanted => (None, None),
             };
-            store.on_time(envelope.cluster_time_ms);
-            store.on_date(envelope.date_ms);
+            store.on_envelope(&envelope);
             store.apply_with_reads(&envelope.commands, results.as_mut(), reads);
             Step::Applied.pass(format_args!("entry {}", entry.index));
             let cluster_time_ms = Some(envelope.cluster_time_ms);

@@ -38,12 +38,15 @@
 //!
 //! from `WRITE_ORDER_LEVEL` on:
 //! span of an order of writes, after the change metadata | 27 | revision | rank | start |      see `history/write_order`
+//!
+//! from `REDIS_ONLY_LEVEL` on:
+//! only Redis's clients have written the keys | 28 |
 //! ```
 //!
 //! `packing` describes numbers and bytes. The items come in this order, and each session is followed by its results. Each
 //! item adds one hash to the digest. The counters are left out while both are 0. So an empty auxiliary state adds nothing, and
-//! states of older versions keep their digest. A backup has only the leases, the expiring keys, and the users, roles
-//! and quotas.
+//! states of older versions keep their digest. A backup has only the leases, the expiring keys, the users, roles
+//! and quotas, and the item about Redis's clients.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -92,6 +95,9 @@ pub(super) const HISTORY_BLOCK: u8 = 24;
 pub(super) const COMPRESSED_VERSION: u8 = 25;
 const MARKED_LEASE: u8 = 26;
 const WRITE_ORDER_SPAN: u8 = 27;
+const REDIS_ONLY: u8 = 28;
+
+pub(super) const REDIS_ONLY_ITEM: &[u8] = &[REDIS_ONLY];
 
 /// A frozen auxiliary state.
 #[derive(Debug, Default)]
@@ -510,6 +516,7 @@ pub(super) enum AuxiliaryItem<'a> {
     Url(NodeId, &'a [u8]),
     OldestKeys(Vec<Box<[u8]>>),
     Staged(PackedPart),
+    RedisOnly,
     /// [`Access::restore`] reads it.
     Access,
 }
@@ -556,6 +563,7 @@ impl AuxiliaryItem<'_> {
             COMPACTION => AuxiliaryItem::Compaction(from.revision()?),
             URL => AuxiliaryItem::Url(NodeId::new(from.number()?.try_into().ok()?)?, from.sized()?),
             OLDEST_KEYS => AuxiliaryItem::OldestKeys(from.list(item.len(), |from| from.sized().map(Box::from))?),
+            REDIS_ONLY => AuxiliaryItem::RedisOnly,
             STAGED_PART => return PackedPart::unpack(item).map(AuxiliaryItem::Staged),
             _ => return Access::has_tag_of(item).then_some(AuxiliaryItem::Access),
         };
@@ -567,7 +575,7 @@ impl Digest {
     /// Adds an item of a backup's auxiliary state.
     pub fn add_backup_item(&mut self, item: &[u8]) -> Result<(), BadRecord> {
         match item.first() {
-            Some(&(LEASE | KEY_WITH_DEADLINE | KEY_WITH_LEASE)) => self.add_item(item),
+            Some(&(LEASE | KEY_WITH_DEADLINE | KEY_WITH_LEASE | REDIS_ONLY)) => self.add_item(item),
             _ if Access::has_backup_tag_of(item) => self.add_item(item),
             _ => Err(BadRecord::Auxiliary),
         }

@@ -12,6 +12,8 @@ pub enum BackupItem<'a> {
     Expiring(KeyExpiry, &'a [u8]),
     /// [`Access::restore`] reads it.
     Access,
+    /// Only Redis's clients have written the keys.
+    RedisOnly,
 }
 
 impl BackupItem<'_> {
@@ -21,6 +23,7 @@ impl BackupItem<'_> {
             AuxiliaryItem::Lease(head) if head.state == LeaseState::Plain => Some(BackupItem::Lease(head)),
             AuxiliaryItem::Expiring(expiry, key) => Some(BackupItem::Expiring(expiry, key)),
             AuxiliaryItem::Access if Access::has_backup_tag_of(item) => Some(BackupItem::Access),
+            AuxiliaryItem::RedisOnly => Some(BackupItem::RedisOnly),
             _ => None,
         }
     }

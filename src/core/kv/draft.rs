@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use raftkv_api::{KeyRange, Lifetime, Order, Record, RecordMaker, Scan, ScanPage};
+use raftkv_base::Revision;
 use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{KEY_WORK_BYTES, TRANSACTION_KEYS_MAX};
 use smallvec::SmallVec;
@@ -45,6 +46,10 @@ pub struct Draft<'a> {
     /// Stored bytes that were copied or compared.
     pub worked_bytes: usize,
     pub read_bytes: usize,
+    /// The new keys that Redis's `SCAN` has skipped.
+    pub skipped_keys: usize,
+    /// The draft runs a command of a script, so its changes don't get the store's next revision.
+    pub is_of_script: bool,
 }
 
 /// The changes of a finished draft. They don't borrow the store, so the store can write them.
@@ -94,6 +99,8 @@ impl<'a> Draft<'a> {
             replaced_bytes: 0,
             worked_bytes: 0,
             read_bytes: 0,
+            skipped_keys: 0,
+            is_of_script: false,
         }
     }
 
@@ -106,7 +113,7 @@ impl<'a> Draft<'a> {
     /// The work that the size of the command does not show, in keys.
     #[inline]
     pub fn hidden_work(&self) -> usize {
-        self.visited_keys.get() + self.worked_bytes / KEY_WORK_BYTES
+        self.visited_keys.get() + self.skipped_keys + self.worked_bytes / KEY_WORK_BYTES
     }
 
     #[inline]
@@ -235,12 +242,30 @@ impl<'a> Draft<'a> {
 
     /// Keys that the draft has deleted count as touched, because the walk visits them, too.
     pub fn scan(&self, scan: &Scan) -> Result<ScanPage, TransactionError> {
+        self.scan_created_until(scan, Revision(u64::MAX), &mut 0)
+    }
+
+    /// Like [`Draft::scan`], but skips the keys that were created after `horizon`. The page ends when no skips are left.
+    pub fn scan_created_until(
+        &self,
+        scan: &Scan,
+        horizon: Revision,
+        skips_left: &mut usize,
+    ) -> Result<ScanPage, TransactionError> {
         let changed = in_order(self.changes.range::<[u8], _>(scan.range.bounds()), scan.order);
         let changed = changed.map(|(key, record)| (&key[..], record.as_ref()));
         let mut page = PageFiller::new(scan, usize::MAX);
         for (key, stored, changed) in merged(self.stored.records(), &scan.range, scan.order, changed) {
             let stored = stored.filter(|_| !self.is_cleared(key));
-            if changed.unwrap_or(stored).is_some_and(|record| !page.add(&PlainRecord::Shared(record))) {
+            let record = changed.unwrap_or(stored);
+            if record.is_some_and(|record| record.create_revision() > horizon) {
+                if *skips_left == 0 {
+                    return Ok(page.end_before(key));
+                }
+                *skips_left -= 1;
+                continue;
+            }
+            if record.is_some_and(|record| !page.add(&PlainRecord::Shared(record))) {
                 return Ok(page.end_before(key));
             }
             self.visit(1)?;

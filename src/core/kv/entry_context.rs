@@ -12,6 +12,7 @@ pub(crate) struct EntryContext {
     date_ms: u64,
     caller: Caller,
     has_previous_held: bool,
+    is_from_redis: bool,
 }
 
 impl EntryContext {
@@ -36,6 +37,16 @@ impl EntryContext {
     /// See [`raftkv_api::RoutineCondition::PreviousHeld`]. It is no part of the state, because each entry begins without it.
     pub fn has_previous_held(&self) -> bool {
         self.has_previous_held
+    }
+
+    /// See [`raftkv_api::Envelope::is_from_redis`]. It is no part of the state, because each entry begins without it.
+    #[inline]
+    pub fn is_from_redis(&self) -> bool {
+        self.is_from_redis
+    }
+
+    pub fn on_entry_from_redis(&mut self) {
+        self.is_from_redis = true;
     }
 
     /// No user may learn the result of another user's routine.
@@ -64,6 +75,7 @@ impl EntryContext {
     #[inline]
     pub fn on_time(&mut self, cluster_time_ms: u64) {
         self.has_previous_held = false;
+        self.is_from_redis = false;
         self.time_ms = self.time_ms.max(cluster_time_ms);
     }
 

@@ -65,6 +65,7 @@ impl Hasher {
             ExpectedView::Version(how, version) => self.tag(3).tag(*how as u8).number(*version),
             ExpectedView::Revision(how, revision) => self.tag(4).tag(*how as u8).number(revision.0),
             ExpectedView::Created(how, revision) => self.tag(5).tag(*how as u8).number(revision.0),
+            ExpectedView::Number(how, number) => self.tag(6).tag(*how as u8).signed(*number),
         }
     }
 

@@ -22,6 +22,7 @@
 //! | `key_lists` | the staged parts of a list of keys to delete |
 //! | `retention` | compactions and holds |
 //! | `urls` | the URLs of the members |
+//! | `redis_only` | whether only Redis's clients have written the keys |
 //! | `entry_context`, `hidden_work` | the level, the time and the date of the applied entry; the count of the work |
 //! | `backlog` | the rest of a long command, which the store finishes in slices |
 //!
@@ -74,6 +75,7 @@ mod past_queries;
 mod quotas;
 mod ranges;
 mod records;
+mod redis_only;
 mod result;
 mod retention;
 mod revisions;

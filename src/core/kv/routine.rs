@@ -293,7 +293,7 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
             Count(range) => number(draft.count(range)?),
             RequireRead(_) | BeginScript | CompareInSlices | KeepWriteOrder => InstructionResult::Done,
             Publish { channel, message } => self.defer(DeferredEffect::Publish(channel.clone(), message.clone())),
-            ScanOn { scan, from } => draft.scan_on(scan, from)?,
+            ScanOn { scan, from } => self.draft.scan_on(scan, from)?,
             DescribeAccess(query) => InstructionResult::Access(Box::new(draft.stored.access().describe(query))),
             QueryPast(_) | Survey(_) if !self.may_read_past => return Err(refusal_of_past()),
             QueryPast(query) => InstructionResult::Past(Box::new(
@@ -360,6 +360,7 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
             RoutineCondition::Counts { range, keys } => self.draft.stored.count(range) as u64 == *keys,
             RoutineCondition::RedisPrefix(prefix) => self.draft.stored.access().redis_prefix() == prefix,
             RoutineCondition::PreviousHeld => self.has_previous_held,
+            RoutineCondition::RedisOnly => self.draft.stored.is_redis_only(),
         })
     }
 

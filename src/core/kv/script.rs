@@ -310,8 +310,10 @@ impl<'v> Layers<'_, 'v> {
             self.read_operand(Operand::Key(key), &mut draft);
             return Ok(draft.get(key).is_some_and(|record| how.accepts(record.value().cmp(&value[..]))));
         }
-        let is_about_contents =
-            !matches!(condition, RoutineCondition::Unchanged { .. } | RoutineCondition::RedisPrefix(_));
+        let is_about_contents = !matches!(
+            condition,
+            RoutineCondition::Unchanged { .. } | RoutineCondition::RedisPrefix(_) | RoutineCondition::RedisOnly
+        );
         if let RoutineCondition::Counts { range, keys } = condition {
             return Ok(self.count(range)? == InstructionResult::Number(keys.cast_signed()));
         } else if is_about_contents {
@@ -328,6 +330,7 @@ impl<'v> Layers<'_, 'v> {
     fn draft(&self) -> Draft<'v> {
         let mut draft = Draft::over(self.view);
         draft.keys = usize::MAX / 2;
+        draft.is_of_script = true;
         draft
     }
 

@@ -49,6 +49,9 @@ fn meets(record: Option<&Record>, expected: &Expected) -> bool {
         ExpectedView::Version(how, version) => how.accepts(record.map_or(0, Record::version).cmp(version)),
         ExpectedView::Revision(how, at) => how.accepts(record.map_or(Revision::ZERO, Record::mod_revision).cmp(at)),
         ExpectedView::Created(how, at) => how.accepts(record.map_or(Revision::ZERO, Record::create_revision).cmp(at)),
+        ExpectedView::Number(how, number) => {
+            number_in(record.map_or(b"0", Record::value)).is_some_and(|stored| how.accepts(stored.cmp(number)))
+        }
     }
 }
 
@@ -129,14 +132,21 @@ impl Draft<'_> {
     }
 }
 
+/// Reads a value as a number, for additions and conditions alike.
+fn number_in(value: &[u8]) -> Option<i64> {
+    if value.len() > NUMBER_BYTES_MAX {
+        return None;
+    }
+    str::from_utf8(value).ok()?.parse().ok()
+}
+
 /// Adds to the value of `key` by the rules of transactions.
 pub(super) fn sum(key: &[u8], value: &[u8], amount: i64) -> Result<i64, TransactionError> {
-    // One byte more than a number can have shows that the value is too long.
-    let value = &value[..value.len().min(NUMBER_BYTES_MAX + 1)];
-    let text = str::from_utf8(value).ok().filter(|text| text.len() <= NUMBER_BYTES_MAX);
     let own_key = || Bytes::copy_from_slice(key);
-    let Some(number) = text.and_then(|text| text.parse::<i64>().ok()) else {
-        return Err(TransactionError::NotANumber { key: own_key(), value_start: Bytes::copy_from_slice(value) });
+    let Some(number) = number_in(value) else {
+        // One byte more than a number can have shows that the value is too long.
+        let value_start = Bytes::copy_from_slice(&value[..value.len().min(NUMBER_BYTES_MAX + 1)]);
+        return Err(TransactionError::NotANumber { key: own_key(), value_start });
     };
     number.checked_add(amount).ok_or_else(|| TransactionError::Overflow { key: own_key(), number, amount })
 }

@@ -17,6 +17,9 @@ use super::routes::{Handled, ask, respond, unexpected};
 use crate::limits::HTTP_JSON_MARKS_MAX;
 use raftkv_json::{hex, transaction_json};
 
+const NUMBER_AS_BYTES: &str = "'value' compares bytes, so 100 is less than 50; to compare whole numbers, write \"number\": 50; \
+    to compare bytes, write \"bytes\": \"50\"";
+
 pub fn run(request: &HttpRequest) -> Handled {
     Query::parse(&request.query, &[])?;
     if request.header("if-match").or(request.header("if-none-match")).is_some() {
@@ -148,7 +151,15 @@ fn condition(fields: &mut Fields) -> Result<Condition, HttpError> {
         .take("is", "=, !=, < or >", |value| signs.into_iter().find(|(sign, _)| value == *sign))?
         .unwrap_or(signs[0]);
     let expected = if let Some(value) = fields.bytes("value")? {
+        let expected = Expected::Value(how, value);
+        if expected.orders_number_as_bytes() {
+            return Err(HttpError::bad(NUMBER_AS_BYTES));
+        }
+        expected
+    } else if let Some(value) = fields.bytes("bytes")? {
         Expected::Value(how, value)
+    } else if let Some(number) = fields.take("number", "a whole number of 64 bits", |value| value.as_i64())? {
+        Expected::Number(how, number)
     } else if let Some(version) = fields.number("version")? {
         Expected::Version(how, version)
     } else if let Some(revision) = fields.number("created")? {
@@ -156,7 +167,10 @@ fn condition(fields: &mut Fields) -> Result<Condition, HttpError> {
     } else {
         Expected::Revision(
             how,
-            Revision(required(fields.number("revision")?, "one of exists, value, version, revision and created")?),
+            Revision(required(
+                fields.number("revision")?,
+                "one of exists, value, number, bytes, version, revision and created",
+            )?),
         )
     };
     Ok(Condition { key, expected })

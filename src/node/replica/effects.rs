@@ -22,7 +22,7 @@ pub enum Recipient {
     /// A client of this node.
     Client(Origin, IfNotLeading),
     /// Another node that has forwarded a request of its client. `proves_lead`: see [`raftkv_raft::Raft::is_lead_proven_by`].
-    Peer { from: NodeId, id: u64, caller: Caller, proves_lead: bool, is_interleaved: bool },
+    Peer { from: NodeId, id: u64, caller: Caller, proves_lead: bool, is_interleaved: bool, is_from_redis: bool },
     /// One run of a script at this leader, whose effects are the write.
     Script { number: u64, caller: Caller },
 }
@@ -50,6 +50,15 @@ impl Recipient {
             self,
             Recipient::Client(Origin { is_interleaved: true, .. }, _) | Recipient::Peer { is_interleaved: true, .. }
         )
+    }
+
+    /// See [`Origin::is_from_redis`].
+    #[inline]
+    pub(crate) fn is_from_redis(self) -> bool {
+        match self {
+            Recipient::Client(Origin { is_from_redis, .. }, _) | Recipient::Peer { is_from_redis, .. } => is_from_redis,
+            Recipient::Script { .. } => true,
+        }
     }
 
     /// Sorts the requests of each peer in the order in which that peer has forwarded them. A peer repeats a refused request only if it

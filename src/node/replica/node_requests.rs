@@ -92,6 +92,7 @@ impl NodeRequests {
             caller: recipient.caller(),
             request: question.request(),
             is_interleaved: false,
+            is_from_redis: false,
         });
     }
 

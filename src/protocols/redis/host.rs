@@ -23,8 +23,16 @@ pub trait PlanHost {
     fn key_of_cursor(&self, cursor: Cursor) -> Option<Bytes>;
     /// The number of subscriptions in the cluster that get a message of `channel`.
     fn receivers(&self, channel: &[u8]) -> usize;
-    /// A client flushes the keys of all protocols.
-    fn warn_of_flush(&self);
+    fn flush_policy(&self) -> FlushPolicy;
+}
+
+/// The operator's rule for a flush that reaches the keys of other protocols, because its client has no key prefix.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum FlushPolicy {
+    /// The store refuses the flush, unless only Redis's clients have written its keys.
+    #[default]
+    OwnKeys,
+    AllKeys,
 }
 
 /// The services of the node that all its connections share.
@@ -133,9 +141,7 @@ impl PlanHost for UserHost {
         self.node.receivers(&[&self.user.identity.home.0, channel].concat())
     }
 
-    fn warn_of_flush(&self) {
-        if !self.needs_login() {
-            self.node.warn_of_flush();
-        }
+    fn flush_policy(&self) -> FlushPolicy {
+        self.node.flush_policy()
     }
 }

@@ -43,7 +43,7 @@ mod shared;
 pub use commands::databases::{RESERVED, Scope, database_of};
 pub use commands::table::{Support, support_of};
 pub use connection::Resp;
-pub use host::{NodeFigures, PlanHost, RespHost, UserState};
+pub use host::{FlushPolicy, NodeFigures, PlanHost, RespHost, UserState};
 pub use pubsub::channels::{Channels, Delivery};
 pub use pubsub::counts::CountCursor;
 pub use resp::inline::is_pipe;

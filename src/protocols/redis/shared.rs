@@ -3,16 +3,12 @@
 //! Only the loops of clients change the subscriptions. Each change publishes their summary for consensus.
 //! The worker of scripts counts the receivers of a message. The loop of the peers exchanges the numbers of subscribers.
 
-use std::sync::atomic::{AtomicI64, Ordering};
-
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use raftkv_base::lowered;
 use raftkv_interthread::subscribers::SubscriberInterest;
 
+use crate::host::FlushPolicy;
 use crate::pubsub::channels::Channels;
-
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_server::reads::redis";
 
 const PERIOD_MS: i64 = 20;
 const PERIOD_WORK_BYTES_MAX: usize = 512 * 1024;
@@ -22,11 +18,18 @@ pub struct SharedRedis {
     channels: RwLock<Channels>,
     /// The present period of [`PERIOD_MS`], and the bytes that [`SharedRedis::receivers`] has compared in it.
     counting: Mutex<(i64, usize)>,
-    /// The minute of the last warning, since 1970.
-    warned_minute: AtomicI64,
+    flush_policy: FlushPolicy,
 }
 
 impl SharedRedis {
+    pub fn new(flush_policy: FlushPolicy) -> SharedRedis {
+        SharedRedis { flush_policy, ..SharedRedis::default() }
+    }
+
+    pub fn flush_policy(&self) -> FlushPolicy {
+        self.flush_policy
+    }
+
     pub fn channels(&self) -> RwLockReadGuard<'_, Channels> {
         self.channels.read()
     }
@@ -49,16 +52,5 @@ impl SharedRedis {
         let mut channels = self.channels.write();
         change(&mut channels);
         summary.publish(channels.interest());
-    }
-
-    /// Logs one line a minute at most.
-    pub fn warn_of_flush(&self, unix_ms: i64) {
-        let minute = unix_ms / 60_000;
-        if self.warned_minute.swap(minute, Ordering::Relaxed) != minute {
-            log::warn!(target: LOG_TARGET,
-                "a client of Redis asks to flush database 0, which holds the keys of all protocols, also raftkv's locks; confine these \
-                 clients with raftkv redis prefix"
-            );
-        }
     }
 }

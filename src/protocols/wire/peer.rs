@@ -42,6 +42,8 @@ pub enum PeerFrame {
         request: Request,
         /// The request is a read that the leader answers at its place among the forwarded writes.
         is_interleaved: bool,
+        /// The client speaks Redis's protocol.
+        is_from_redis: bool,
     },
     ForwardReply {
         id: u64,
@@ -59,7 +61,7 @@ pub fn encode_peer(frame: &PeerFrame, out: &mut BytesMut) {
     let message = |frame| proto::PeerFrame { frame: Some(frame) };
     match frame {
         PeerFrame::Raft(raft) => put_peer_frame(&message(Frame::Consensus(consensus_to_proto(raft))), out),
-        PeerFrame::Forward { id, term, caller, request, is_interleaved } => {
+        PeerFrame::Forward { id, term, caller, request, is_interleaved, is_from_redis } => {
             let script_client = script_client_to_proto(request);
             let request = Some(convert::request_to_proto(0, request, IfNotLeading::Refuse));
             let forward = proto::Forward {
@@ -69,6 +71,7 @@ pub fn encode_peer(frame: &PeerFrame, out: &mut BytesMut) {
                 caller: caller.0,
                 script_client,
                 is_interleaved: *is_interleaved,
+                is_from_redis: *is_from_redis,
             };
             put_peer_frame(&message(Frame::Forward(forward)), out);
         }
@@ -122,7 +125,7 @@ pub fn decode_peer(frame: Bytes, from: NodeId, to: NodeId, instance: InstanceId)
             let term = Term(convert::counter("term", message.term)?);
             Ok(PeerFrame::Raft(Message { from, to, instance, term, body: body_from_proto(message.body)? }))
         }
-        Frame::Forward(proto::Forward { id, term, request, caller, script_client, is_interleaved }) => {
+        Frame::Forward(proto::Forward { id, term, request, caller, script_client, is_interleaved, is_from_redis }) => {
             let request = request.ok_or_else(|| BadFrame::new("a forwarded request that is empty"))?;
             let request = client::typed_request(request).and_then(client::checked);
             let mut request = request.map_err(|error| BadFrame::new(format!("a forwarded request: {error}")))?;
@@ -135,6 +138,7 @@ pub fn decode_peer(frame: Bytes, from: NodeId, to: NodeId, instance: InstanceId)
                 caller: Caller(caller),
                 request,
                 is_interleaved,
+                is_from_redis,
             })
         }
         Frame::ForwardReply(proto::ForwardReply { id, reply }) => {
@@ -501,6 +505,7 @@ mod tests {
                 caller: Caller(1),
                 request: Request::Status,
                 is_interleaved: false,
+                is_from_redis: false,
             },
         ] {
             assert!(decoded(encoded(&frame)).is_err(), "{frame:?}");
@@ -555,7 +560,14 @@ mod tests {
                 ..Default::default()
             };
             let request = Request::Script(call.into());
-            let frame = PeerFrame::Forward { id: 1, term: Term(1), caller: Caller(1), request, is_interleaved: false };
+            let frame = PeerFrame::Forward {
+                id: 1,
+                term: Term(1),
+                caller: Caller(1),
+                request,
+                is_interleaved: false,
+                is_from_redis: false,
+            };
             assert_eq!(decoded(encoded(&frame)).unwrap(), frame);
         }
     }
@@ -569,6 +581,7 @@ mod tests {
             caller: Caller(1),
             request,
             is_interleaved: false,
+            is_from_redis: false,
         }))
         .unwrap_err()
         .to_string();

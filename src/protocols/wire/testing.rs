@@ -79,6 +79,7 @@ pub fn peer_frame(random: &mut Random) -> PeerFrame {
             term: Term(number(random)),
             request: request(random),
             is_interleaved: random.below(2) == 0,
+            is_from_redis: random.below(2) == 0,
         },
         4 => PeerFrame::Reached(several(random, |random| (any_node(random), text(random).into()))),
         2 | 3 => PeerFrame::ForwardReply { id: random.next(), reply: reply(random) },

@@ -149,7 +149,7 @@ fn translate_items<S: SnapshotSource>(
         bytes += item.len();
         is_intact = match BackupItem::unpack(item) {
             Some(BackupItem::Lease(lease)) => input.leases.add(lease).is_some(),
-            Some(BackupItem::Expiring(..)) => true,
+            Some(BackupItem::Expiring(..) | BackupItem::RedisOnly) => true,
             Some(BackupItem::Access) => access.restore(item).is_some(),
             None => false,
         };

@@ -44,7 +44,8 @@ fn run(request: Request, store: &mut Store) -> Reply {
         Request::Status | Request::Members => Vec::new(),
         read => return reads::reply(&reads::Permit::new(store.view(), Default::default(), &read).unwrap(), None),
     };
-    let envelope = Envelope { version: ENVELOPE_VERSION_MAX, cluster_time_ms: 0, date_ms: 0, commands };
+    let envelope =
+        Envelope { version: ENVELOPE_VERSION_MAX, cluster_time_ms: 0, date_ms: 0, is_from_redis: false, commands };
     let entry = wire::encode_envelope(&envelope);
     assert!(entry.len() <= 2 + envelope.commands.iter().map(Command::cost_bytes).sum::<usize>());
     let mut result = Ok(Outcome::Writes { revision: store.view().revision(), written: Vec::new() });

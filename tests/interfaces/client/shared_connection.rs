@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use raftkv::api::{IfNotLeading, KeyRange, Outcome};
 use raftkv::base::access::{NewUser, Permission};
-use raftkv::base::limits::PIPELINES_LEVEL;
+use raftkv::base::limits::{PEER_PROTOCOL_LEVEL, PIPELINES_LEVEL};
 use raftkv::client::{Connection, Deadline};
 
 use crate::access::guarded::{Guarded, PASSWORD, get, put, tenant, user};
@@ -17,7 +17,7 @@ use crate::compatibility::resp::{Redis, eval};
 const WRITES: u64 = 32;
 
 fn await_level(cluster: &Processes) {
-    (1..=cluster.len()).for_each(|node| cluster.await_log(node, &format!("feature level {PIPELINES_LEVEL}"), 1));
+    (1..=cluster.len()).for_each(|node| cluster.await_log(node, &format!("feature level {PEER_PROTOCOL_LEVEL}"), 1));
 }
 
 /// The number of log entries that the leader appends during `pipeline`.

@@ -17,6 +17,7 @@ mod redis_compared;
 mod redis_conditions;
 mod redis_databases;
 mod redis_deletes;
+mod redis_flushes;
 mod redis_scripts;
 mod redis_server;
 mod redis_stops;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use raftkv::api::Request;
 use raftkv::base::Operation;
+use raftkv::base::limits::FINITE_SCANS_LEVEL;
 
 use crate::common::site::Site;
 use crate::common::{Processes, eventually};
@@ -20,7 +21,6 @@ fn a_flush_of_one_database_leaves_the_others_alone() {
     first.expect("SELECT 1;MSET a 1 b 1", "+OK");
     second.expect("SET a 0;KEYS *", "*1 $a");
     second.expect("FLUSHDB;DBSIZE", ":0");
-    cluster.await_log(2, "asks to flush database 0", 1);
     first.expect("KEYS *", "*2 $a $b");
     second.expect("SET c 0;SELECT 1;FLUSHDB;SELECT 0;RANDOMKEY", "$c");
     first.expect("SET a 1;FLUSHALL;SET b 1", "+OK");
@@ -44,7 +44,9 @@ fn keys_of_a_program_under_the_reserved_prefix_stay_visible_and_bar_select() {
         .filter_map(|pair| pair.rsplit_once(' '))
         .for_each(|(ask, start)| redis.expect(ask, start));
     redis.expect("FLUSHDB", "-ERR the last SELECT was refused");
-    redis.expect("SELECT 0;FLUSHDB;SELECT 1", "+OK");
+    redis.expect("SELECT 0;FLUSHDB", "-ERR bad_arguments: the store may have keys of other protocols");
+    cluster.client().delete(key).unwrap();
+    redis.expect("SELECT 1", "+OK");
 }
 
 #[test]
@@ -62,7 +64,6 @@ fn the_prefix_confines_each_command_and_outlasts_a_restart() {
     site.cluster.start_all();
     let mut redis = Redis::to(&site.cluster.address(1));
     redis.expect("FLUSHALL;SELECT 3;DBSIZE", ":0");
-    assert!(!site.cluster.log(1).contains("asks to flush"));
     site.succeed("raftkv backup ./copy; raftkv verify copy; raftkv redis prefix --remove");
     redis.send("SET unmarked 1").unwrap();
     redis.await_end();
@@ -87,6 +88,38 @@ fn a_scan_goes_on_at_any_node_while_its_keys_are_deleted() {
             }
         }
         assert_eq!((scanned.len(), BTreeSet::from_iter(&scanned).len()), (5000, 5000));
+    }
+}
+
+/// Each page runs on another node, which does not know the cursor.
+#[test]
+fn a_scan_ends_while_as_many_keys_arrive_ahead_of_it_as_it_lists() {
+    let cluster = Processes::start(3);
+    cluster.await_log(1, &format!("feature level {FINITE_SCANS_LEVEL}"), 1);
+    let mut nodes = [1, 2, 3].map(|node| Redis::to(&cluster.address(node)));
+    let job = |number: usize| format!("job:{number:08}");
+    let scans: [fn(&str) -> String; 3] = [
+        |cursor| format!("SCAN {cursor} COUNT 50"),
+        |cursor| format!("MULTI;SET counter 1;SCAN {cursor} MATCH job:* COUNT 50;EXEC"),
+        |cursor| eval("return redis.call('scan', ARGV[1], 'count', 50)", &format!("0 {cursor}")),
+    ];
+    for scan in scans {
+        let jobs = Vec::from_iter((0..300).map(job));
+        nodes[0].expect(&format!("FLUSHALL;MSET {} v", jobs.join(" v ")), "+OK");
+        let (mut cursor, mut listed) = ("0".to_string(), BTreeSet::new());
+        for step in 0.. {
+            assert!(step < 20, "{} has not ended", scan(&cursor));
+            let answer = nodes[step % 3].ask(&scan(&cursor));
+            let page = if answer.items[0].text == "+OK" { &answer.items[1] } else { &answer };
+            cursor = page.items[0].text[1..].to_string();
+            listed.extend(page.items[1].items.iter().map(|key| key.text[1..].to_string()));
+            if cursor == "0" {
+                break;
+            }
+            let renames = (50 * step..50 * (step + 1)).map(|old| format!("RENAME {} {}", job(old), job(old + 300)));
+            nodes[0].expect(&Vec::from_iter(renames).join(";"), "+OK");
+        }
+        assert!(listed.is_superset(&BTreeSet::from_iter(jobs)));
     }
 }
 

@@ -26,7 +26,7 @@ fn a_steady_holder_causes_no_entries_in_any_protocol_at_any_node() {
     require!("curl");
     let mut site = Site::prepare(3).start(&[]);
     let id = site.cluster.client().grant_lease(TTL).unwrap();
-    site.cluster.await_log(1, "feature level 21", 1);
+    site.cluster.await_log(1, "feature level 22", 1);
     let leader = site.cluster.leader();
     for node in [leader, leader % 3 + 1] {
         let in_frames = |site: &Site| {

@@ -13,7 +13,7 @@ use crate::common::eventually;
 
 const VALUE_BYTES: usize = 64 * 1024;
 /// How the identity of a directory of the newest format begins.
-const NEWEST_FORMAT: &[u8] = b"raftkv data directory\nformat: 19";
+const NEWEST_FORMAT: &[u8] = b"raftkv data directory\nformat: 20";
 const SECOND_READY: &str = "wal/0000000000000003.seg";
 
 struct Rig {

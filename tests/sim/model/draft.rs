@@ -166,6 +166,10 @@ fn meets(found: Option<&Found>, expected: &Expected) -> bool {
         Expected::Version(how, version) => compare(found.map_or(0, |found| found.version), *how, *version),
         Expected::Revision(how, at) => compare(found.map_or(0, |found| found.mod_revision.0), *how, at.0),
         Expected::Created(how, at) => compare(found.map_or(0, |found| found.create_revision.0), *how, at.0),
+        Expected::Number(how, number) => {
+            let stored = found.map_or(Ok(0), |found| String::from_utf8_lossy(&found.value).parse());
+            stored.is_ok_and(|stored| compare(stored, *how, *number))
+        }
         other => unreachable!("no client sends {other:?}"),
     }
 }

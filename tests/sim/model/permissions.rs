@@ -127,7 +127,7 @@ impl Permissions<'_> {
                 self.key(Read, key)
             }
             Each { range, .. } | Lists { range, .. } | Counts { range, .. } => self.range(Read, range),
-            RedisPrefix(_) | PreviousHeld => true,
+            RedisPrefix(_) | PreviousHeld | RedisOnly => true,
         }
     }
 

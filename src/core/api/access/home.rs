@@ -183,7 +183,7 @@ impl Home {
             DeleteRange(range) | Clear(range) | Count(range) | RequireRead(range) => self.enter_range(range),
             ScanOn { scan, from } => {
                 self.enter_range(&mut scan.range);
-                if let Resume::Key(key) = from {
+                if let Resume::Key(key) | Resume::KeyOfCursor(key, _) = from {
                     self.enter_key(key);
                 }
             }
@@ -210,7 +210,7 @@ impl Home {
                 self.enter_key(key)
             }
             Each { range, .. } | Lists { range, .. } | Counts { range, .. } => self.enter_range(range),
-            RedisPrefix(_) | PreviousHeld => {}
+            RedisPrefix(_) | PreviousHeld | RedisOnly => {}
         }
     }
 

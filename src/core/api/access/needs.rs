@@ -286,7 +286,7 @@ impl Needs for RoutineCondition {
         match self {
             Exists(key) | Absent(key) | Ttl { key, .. } | Unchanged { key, .. } => meet(on_key("compare", Read, key)),
             Holds { key, .. } => meet(Need::get(key)),
-            RedisPrefix(_) | PreviousHeld => Ok(()),
+            RedisPrefix(_) | PreviousHeld | RedisOnly => Ok(()),
             Each { range, .. } | Lists { range, .. } | Counts { range, .. } => {
                 meet(need("compare", Right::Range(Read, range)))
             }

@@ -23,7 +23,7 @@ pub const RELEASES: [(Release, u32); 9] = [
     (Release::new(0, 3, 3), 20),
     (Release::new(0, 3, 4), 20),
     (Release::new(0, 3, 5), 21),
-    (Release::new(0, 4, 0), 21),
+    (Release::new(0, 4, 0), 22),
 ];
 
 /// No hold can name an earlier release.

@@ -19,7 +19,7 @@ use super::generated::command::Kind;
 use super::{convert, fast, generated as proto, leases, routines, transactions};
 use crate as api;
 use crate::access::Caller;
-use crate::{Command, CommandKind, EntryTimes, Envelope, Operation, SimpleWrite};
+use crate::{Command, CommandKind, EntryTimes, Envelope, EnvelopeHead, Operation, SimpleWrite};
 
 /// A command of an entry, as a node applies it.
 #[derive(Debug, PartialEq, Eq)]
@@ -38,6 +38,7 @@ pub struct LoggedEnvelope<'a> {
     pub cluster_time_ms: u64,
     pub commands: Vec<LoggedCommand<'a>>,
     pub date_ms: u64,
+    pub is_from_redis: bool,
 }
 
 impl LoggedCommand<'_> {
@@ -45,6 +46,15 @@ impl LoggedCommand<'_> {
     #[inline]
     pub fn is_expiry(commands: &[LoggedCommand<'_>]) -> bool {
         matches!(commands, [LoggedCommand::Other(only)] if matches!(only.kind, CommandKind::Expire))
+    }
+
+    /// Whether the command may give a key a value.
+    pub fn may_put(&self) -> bool {
+        match self {
+            LoggedCommand::Simple(write) => !matches!(write, SimpleWrite::Delete { .. }),
+            LoggedCommand::Numbered(operation) => operation.value.is_some(),
+            LoggedCommand::Other(command) => command.may_grow(),
+        }
     }
 
     pub fn into_command(self) -> Command {
@@ -65,27 +75,25 @@ impl From<Command> for LoggedCommand<'_> {
 // ---- encoding ----------------------------------------------------------------------------------------------
 
 pub fn encode_envelope(envelope: &Envelope) -> Bytes {
-    let Envelope { version, cluster_time_ms, ref commands, date_ms } = *envelope;
+    let Envelope { version, cluster_time_ms, ref commands, date_ms, is_from_redis } = *envelope;
+    let head = EnvelopeHead { version, times: EntryTimes { cluster_time_ms, date_ms }, is_from_redis };
     let bytes_max = commands.iter().map(encoded_bytes_max).sum();
-    encode_envelope_with(version, EntryTimes { cluster_time_ms, date_ms }, bytes_max, |data| {
-        commands.iter().for_each(|command| append_command(command, data))
-    })
+    encode_envelope_with(head, bytes_max, |data| commands.iter().for_each(|command| append_command(command, data)))
 }
 
-/// Encodes an envelope around the commands that `append_commands` adds, in `bytes_max` at most. `version` must be high enough
-/// for all commands.
+/// Encodes an envelope around the commands that `append_commands` adds, in `bytes_max` at most.
 pub fn encode_envelope_with(
-    version: u32,
-    times: EntryTimes,
+    EnvelopeHead { version, times, is_from_redis }: EnvelopeHead,
     bytes_max: usize,
     append_commands: impl FnOnce(&mut Vec<u8>),
 ) -> Bytes {
-    const HEAD_BYTES_MAX: usize = 28;
+    const HEAD_BYTES_MAX: usize = 30;
     let mut data = Vec::with_capacity(HEAD_BYTES_MAX + bytes_max);
     Append(&mut data).number(1, version.into());
     Append(&mut data).number(2, times.cluster_time_ms);
     append_commands(&mut data);
     Append(&mut data).number(4, times.date_ms);
+    Append(&mut data).number(5, is_from_redis.into());
     // The budget of the log counts only the length of an entry.
     let is_tight = data.capacity() - data.len() <= HEAD_BYTES_MAX + data.len() / 8;
     if is_tight { data.into() } else { Bytes::copy_from_slice(&data) }
@@ -95,10 +103,12 @@ pub fn encode_envelope_with(
 /// write delays nobody for long.
 pub const LARGE_WRITE_BYTES_MIN: usize = 32 * 1024;
 
-/// The bytes of the commands in `data`, which [`encode_envelope_with`] has made with these `times`.
+/// The bytes of the commands in `data`, which [`encode_envelope_with`] has made with these `times`. The envelope must not be
+/// from Redis.
 pub fn encoded_commands(times: EntryTimes, data: &Bytes) -> Bytes {
     let mut head_bytes = 0;
-    let empty = encode_envelope_with(version_of_envelope(data), times, 0, |head| head_bytes = head.len());
+    let head = EnvelopeHead { version: version_of_envelope(data), times, is_from_redis: false };
+    let empty = encode_envelope_with(head, 0, |head| head_bytes = head.len());
     data.slice(head_bytes..data.len() - (empty.len() - head_bytes))
 }
 
@@ -119,9 +129,9 @@ pub fn append_command(command: &Command, out: &mut Vec<u8>) {
 
 #[cfg(test)]
 pub(super) fn encode_by_prost(envelope: &Envelope) -> Bytes {
-    let Envelope { version, cluster_time_ms, date_ms, .. } = *envelope;
+    let Envelope { version, cluster_time_ms, date_ms, is_from_redis, .. } = *envelope;
     let commands = envelope.commands.iter().map(command_to_proto).collect();
-    proto::Envelope { version, cluster_time_ms, commands, date_ms }.encode_to_vec().into()
+    proto::Envelope { version, cluster_time_ms, commands, date_ms, is_from_redis }.encode_to_vec().into()
 }
 
 // ---- decoding ----------------------------------------------------------------------------------------------
@@ -131,22 +141,24 @@ pub fn read_envelope(data: &Bytes) -> Result<LoggedEnvelope<'_>, String> {
     if let Some(envelope) = read_usual(data) {
         return Ok(envelope);
     }
-    let Envelope { version, cluster_time_ms, commands, date_ms } = decode_by_prost(data.clone())?;
+    let Envelope { version, cluster_time_ms, commands, date_ms, is_from_redis } = decode_by_prost(data.clone())?;
     Ok(LoggedEnvelope {
         version,
         cluster_time_ms,
         date_ms,
+        is_from_redis,
         commands: commands.into_iter().map(LoggedCommand::from).collect(),
     })
 }
 
 /// Like [`read_envelope`], with the general form of each command.
 pub fn decode_envelope(data: Bytes) -> Result<Envelope, String> {
-    let LoggedEnvelope { version, cluster_time_ms, commands, date_ms } = read_envelope(&data)?;
+    let LoggedEnvelope { version, cluster_time_ms, commands, date_ms, is_from_redis } = read_envelope(&data)?;
     Ok(Envelope {
         version,
         cluster_time_ms,
         date_ms,
+        is_from_redis,
         commands: commands.into_iter().map(LoggedCommand::into_command).collect(),
     })
 }
@@ -219,7 +231,8 @@ pub(super) fn read_usual(data: &Bytes) -> Option<LoggedEnvelope<'_>> {
     let cluster_time_ms = message.number(2)?;
     let commands = usual_commands(data, &mut message, version, ENVELOPE_OPERATIONS_MAX)?;
     let date_ms = message.number(4)?;
-    message.end().map(|()| LoggedEnvelope { version, cluster_time_ms, commands, date_ms })
+    let is_from_redis = message.number(5)? != 0;
+    message.end().map(|()| LoggedEnvelope { version, cluster_time_ms, commands, date_ms, is_from_redis })
 }
 
 fn usual_commands<'a>(
@@ -270,13 +283,14 @@ pub fn decode_by_prost(data: Bytes) -> Result<Envelope, String> {
     let message = proto::Envelope::decode(data).map_err(|error| format!("the envelope is damaged: {error}"))?;
     // The version explains what this program does not know, so it comes first.
     check_version(message.version)?;
-    let proto::Envelope { version, cluster_time_ms, commands, date_ms } = message;
+    let proto::Envelope { version, cluster_time_ms, commands, date_ms, is_from_redis } = message;
     let checked =
         |command| command_from_proto(command).and_then(|command| check_command(&command, version).map(|()| command));
     Ok(Envelope {
         version,
         cluster_time_ms,
         date_ms,
+        is_from_redis,
         commands: commands.into_iter().map(checked).collect::<Result<_, _>>()?,
     })
 }
@@ -426,7 +440,13 @@ mod tests {
 
     fn envelope(operations: Vec<Operation>) -> Envelope {
         let command = Command { operations: operations.into(), ..Command::default() };
-        Envelope { version: ENVELOPE_VERSION, cluster_time_ms: 1, date_ms: 0, commands: vec![command] }
+        Envelope {
+            version: ENVELOPE_VERSION,
+            cluster_time_ms: 1,
+            date_ms: 0,
+            is_from_redis: false,
+            commands: vec![command],
+        }
     }
 
     #[test]
@@ -478,6 +498,7 @@ mod tests {
                 version,
                 cluster_time_ms: 1,
                 date_ms: 0,
+                is_from_redis: false,
                 commands: vec![command],
             }))
         };
@@ -534,7 +555,8 @@ mod tests {
     fn more_operations_than_an_entry_may_hold_are_refused() {
         let one = envelope(vec![delete(1)]).commands.remove(0);
         let commands = vec![one; ENVELOPE_OPERATIONS_MAX + 1];
-        let mut envelope = Envelope { version: ENVELOPE_VERSION, cluster_time_ms: 1, date_ms: 0, commands };
+        let mut envelope =
+            Envelope { version: ENVELOPE_VERSION, cluster_time_ms: 1, date_ms: 0, is_from_redis: false, commands };
         assert!(decode_envelope(encode_envelope(&envelope)).unwrap_err().contains("16385 commands"));
         envelope.commands.pop();
         assert!(decode_envelope(encode_envelope(&envelope)).is_ok());
@@ -554,8 +576,13 @@ mod tests {
         let key_bytes = BATCH_BYTES_MAX / ENVELOPE_OPERATIONS_MAX;
         let batch = vec![full(vec![delete(key_bytes)]); ENVELOPE_OPERATIONS_MAX];
         for commands in [largest, batch] {
-            let envelope =
-                Envelope { version: ENVELOPE_VERSION, cluster_time_ms: u64::MAX, date_ms: u64::MAX, commands };
+            let envelope = Envelope {
+                version: ENVELOPE_VERSION,
+                cluster_time_ms: u64::MAX,
+                date_ms: u64::MAX,
+                is_from_redis: true,
+                commands,
+            };
             assert!(encode_envelope(&envelope).len() <= ENTRY_DATA_BYTES_MAX);
         }
     }

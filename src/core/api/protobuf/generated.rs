@@ -310,7 +310,7 @@ pub struct Condition {
     /// Must be EQUAL with `exists`.
     #[prost(enumeration = "condition::Comparison", tag = "2")]
     pub comparison: i32,
-    #[prost(oneof = "condition::Expected", tags = "3, 4, 5, 6, 7")]
+    #[prost(oneof = "condition::Expected", tags = "3, 4, 5, 6, 7, 8")]
     pub expected: ::core::option::Option<condition::Expected>,
 }
 /// Nested message and enum types in `Condition`.
@@ -370,6 +370,10 @@ pub mod condition {
         ModRevision(u64),
         #[prost(uint64, tag = "7")]
         CreateRevision(u64),
+        /// The value as a decimal number, from feature level 22 on. An absent key counts as 0. A value that is no number meets no
+        /// comparison.
+        #[prost(sint64, tag = "8")]
+        Number(i64),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1994,6 +1998,9 @@ pub struct Forward {
     /// Only for a read, from feature level 21 on. The leader answers it at its place among the forwarded writes.
     #[prost(bool, tag = "6")]
     pub is_interleaved: bool,
+    /// The client speaks Redis's protocol.
+    #[prost(bool, tag = "7")]
+    pub is_from_redis: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ScriptClient {
@@ -2314,6 +2321,9 @@ pub struct Envelope {
     /// The leader's wall clock, in ms since 1970. It is only a label for people. 0: unknown.
     #[prost(uint64, tag = "4")]
     pub date_ms: u64,
+    /// From feature level 22 on: each command that may put a key comes from a client of Redis.
+    #[prost(bool, tag = "5")]
+    pub is_from_redis: bool,
 }
 /// One step of the state machine. Later features will use `group`, `principal` and `auth_revision`, which are empty now. A
 /// session and a kind need version 2 of the envelope.

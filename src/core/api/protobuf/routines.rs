@@ -19,11 +19,12 @@
 //!              | 39 compare in slices |      | 40 remove marks | list of leases |      | 41 remove all marks |
 //!              | 42 list leases | id |      | 43 keep write order |
 //!              | 44 note renewals | list of: lease, time to live in ms, cluster time in ms |
+//!              | 45 scan on | scan | key | cursor |
 //! expiry       | 0 never, 1 kept |      | 2 after, 4 at | ms |      | 3 | lease |
 //! condition        | 0 exists, 1 absent | key |      | 2 ttl | key | comparison, one byte | option: ms |
 //!              | 3 unchanged | key | revision |      | 4 each | range | comparison | attribute |
 //!              | 5 holds | key | hash |      | 6 lists, 7 counts | range | number |      | 8 prefix of Redis | prefix |
-//!              | 9 previous held |
+//!              | 9 previous held |      | 10 Redis only |
 //! attribute    | 0 | value |      | 1 version, 2 created, 3 modified, 4 lease | number |
 //! result       | revision before | oldest revision | instruction result |
 //! instruction result
@@ -167,6 +168,7 @@ fn pack_instruction<'o>(out: &'o mut Vec<u8>, instruction: &Instruction) -> &'o 
         Publish { channel, message } => out.tag(33).sized(channel).sized(message),
         ScanOn { scan, from: Resume::Key(key) } => out.tag(34).scan(scan).sized(key),
         ScanOn { scan, from: Resume::Cursor(cursor) } => out.tag(35).scan(scan).number(cursor.0),
+        ScanOn { scan, from: Resume::KeyOfCursor(key, cursor) } => out.tag(45).scan(scan).sized(key).number(cursor.0),
         QueryPast(query) => query.pack(out.tag(36)),
         Survey(prefix) => out.tag(37).sized(prefix),
         DeleteList(part) => {
@@ -209,6 +211,7 @@ fn pack_condition<'o>(out: &'o mut Vec<u8>, condition: &RoutineCondition) -> &'o
         RoutineCondition::Counts { range, keys } => out.tag(7).range(range).number(*keys),
         RoutineCondition::RedisPrefix(prefix) => out.tag(8).sized(prefix),
         RoutineCondition::PreviousHeld => out.tag(9),
+        RoutineCondition::RedisOnly => out.tag(10),
         RoutineCondition::Each { range, how, attribute } => {
             out.tag(4).range(range).tag(*how as u8);
             match attribute {
@@ -299,6 +302,9 @@ impl ElementBudget {
             33 => Publish { channel: from.bytes()?, message: from.bytes()? },
             34 => ScanOn { scan: from.scan()?.into(), from: Resume::Key(from.bytes()?) },
             35 => ScanOn { scan: from.scan()?.into(), from: Resume::Cursor(Cursor(from.number()?)) },
+            45 => {
+                ScanOn { scan: from.scan()?.into(), from: Resume::KeyOfCursor(from.bytes()?, Cursor(from.number()?)) }
+            }
             36 if depth == 0 => PastQuery::unpack(from)?.into(),
             37 if depth == 0 => Survey(from.bytes()?),
             38 if depth == 0 => DeleteList(Box::new(ListPart {
@@ -381,6 +387,7 @@ fn unpack_condition(from: &mut Unpacker<'_>) -> Option<RoutineCondition> {
         7 => RoutineCondition::Counts { range: from.range()?, keys: from.number()? },
         8 => RoutineCondition::RedisPrefix(from.bytes()?),
         9 => RoutineCondition::PreviousHeld,
+        10 => RoutineCondition::RedisOnly,
         _ => return None,
     })
 }
@@ -424,6 +431,10 @@ mod tests {
                 "22 0000000161 01 0000000162 00 01 0000000000000003 000000016b",
             ),
             (
+                ScanOn { scan: scan.clone(), from: Resume::KeyOfCursor(key(), Cursor(5)) },
+                "2d 0000000161 01 0000000162 00 01 0000000000000003 000000016b 0000000000000005",
+            ),
+            (
                 ScanOn { scan, from: Resume::Cursor(Cursor(5)) },
                 "23 0000000161 01 0000000162 00 01 0000000000000003 0000000000000005",
             ),
@@ -442,6 +453,7 @@ mod tests {
             (Counts { range: KeyRange::default(), keys: 9 }, "07 00000000 00 0000000000000009"),
             (RedisPrefix("p".into()), "08 0000000170"),
             (PreviousHeld, "09"),
+            (RedisOnly, "0a"),
         ];
         for (condition, digits) in golden {
             assert_eq!(*pack_condition(&mut Vec::new(), &condition), from_hex(digits), "{condition:?}");

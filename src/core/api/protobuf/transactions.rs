@@ -35,6 +35,7 @@ fn condition_to_proto(condition: &Condition) -> proto::Condition {
         Expected::Version(how, version) => (how, Proto::Version(version)),
         Expected::Revision(how, revision) => (how, Proto::ModRevision(revision.0)),
         Expected::Created(how, revision) => (how, Proto::CreateRevision(revision.0)),
+        Expected::Number(how, number) => (how, Proto::Number(number)),
     };
     proto::Condition { key: condition.key.clone(), comparison: how as i32, expected: Some(expected) }
 }
@@ -50,6 +51,7 @@ fn condition_from_proto(condition: proto::Condition) -> Option<Condition> {
         Proto::Version(version) => Expected::Version(how, version),
         Proto::ModRevision(revision) => Expected::Revision(how, Revision(revision)),
         Proto::CreateRevision(revision) => Expected::Created(how, Revision(revision)),
+        Proto::Number(number) => Expected::Number(how, number),
     };
     Some(Condition { key: condition.key, expected })
 }

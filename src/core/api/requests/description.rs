@@ -8,9 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftkv_base::Revision;
 use raftkv_base::limits::{
-    ETCD_LEVEL, EXPIRY_LEVEL, NUMBERED_ROUTINES_LEVEL, PIPELINES_LEVEL, POLL_WAIT_MAX, PROFILES_LEVEL, REDIS_LEVEL,
-    ROUTINE_ANSWER_BYTES_MAX, ROUTINES_LEVEL, TRANSACTION_ANSWER_BYTES_MAX, TRANSACTION_KEYS_MAX, TRANSACTIONS_LEVEL,
-    TURN_REQUESTS_MAX, TURN_SCANS_MAX, VALUE_BYTES_MAX, WRITE_GROUPS_LEVEL,
+    ETCD_LEVEL, EXPIRY_LEVEL, NUMBER_CONDITIONS_LEVEL, NUMBERED_ROUTINES_LEVEL, PIPELINES_LEVEL, POLL_WAIT_MAX,
+    PROFILES_LEVEL, REDIS_LEVEL, ROUTINE_ANSWER_BYTES_MAX, ROUTINES_LEVEL, TRANSACTION_ANSWER_BYTES_MAX,
+    TRANSACTION_KEYS_MAX, TRANSACTIONS_LEVEL, TURN_REQUESTS_MAX, TURN_SCANS_MAX, VALUE_BYTES_MAX, WRITE_GROUPS_LEVEL,
 };
 
 use crate::access::limits::SECRET_BYTES_MAX;
@@ -242,6 +242,7 @@ impl<'a> Description<'a> {
         match self.subject {
             Subject::Operation(operation) if operation.needs_etcd_level() => ETCD_LEVEL,
             Subject::Operations(operations) if operations.iter().any(Operation::needs_etcd_level) => ETCD_LEVEL,
+            Subject::Transaction(transaction) if transaction.compares_numbers() => NUMBER_CONDITIONS_LEVEL,
             Subject::Transaction(transaction) if transaction.needs_etcd_level() => ETCD_LEVEL,
             Subject::Transaction(transaction) if transaction.has_lifetimes() => EXPIRY_LEVEL,
             Subject::Routine(routine) => self.level.max(Envelope::level_of(routine.demands().version)),

@@ -6,7 +6,7 @@
 //! | `description`, `check` | the properties of each request, and the check of its limits |
 //! | `command/`, `transaction/`, `routine`, `routine_bounds` | the writes in the log, and the cost of a routine |
 //! | `simple`, `write_group` | small requests for one key; joined writes |
-//! | `redis` | calls of scripts, and the cursors of scans |
+//! | `redis`, `scan_cursor` | calls of scripts; the cursors of scans |
 
 pub(crate) mod check;
 pub(crate) mod command;
@@ -16,6 +16,7 @@ pub mod redis;
 pub(crate) mod request;
 pub mod routine;
 mod routine_bounds;
+mod scan_cursor;
 pub mod simple;
 pub mod transaction;
 pub mod views;

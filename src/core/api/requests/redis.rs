@@ -1,9 +1,8 @@
-//! The messages that nodes exchange for Redis's clients, beyond routines: calls of scripts, and the cursors of scans.
+//! The calls of scripts, which nodes exchange for Redis's clients, and the constants of Redis's databases.
 //!
 //! ```text
 //! call    | database, one byte | version of RESP, one byte | form, one byte | has a home, one byte | key_prefix |
 //!         | list of: key, revision | list of commands, each a list of words |
-//! cursor  | position of the key in its range, divided by 64, 21 bits | hash of the key, 32 bits |
 //! ```
 
 use core::net::IpAddr;
@@ -12,11 +11,14 @@ use bytes::Bytes;
 use raftkv_base::Revision;
 use raftkv_base::limits::{RESP_WORDS_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX};
 
+pub use super::scan_cursor::{Cursor, Resume};
 use crate::access::limits::HOME_BYTES_MAX;
 use crate::encoding::packing::{Pack, Unpacker};
 use crate::{Error, ErrorCode, check_key};
 
 pub const DATABASES: u8 = 16;
+/// If this key exists, all later keys belong to the databases 1 to 15. A format constant.
+pub const MARKER_KEY: Bytes = Bytes::from_static(b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\0redis");
 /// Each word takes this much memory besides its bytes.
 const WORD_OVERHEAD_BYTES: usize = size_of::<Bytes>();
 
@@ -146,42 +148,4 @@ impl ScriptCall {
         };
         from.end(call)
     }
-}
-
-/// Stands for the key with which a `SCAN` goes on. Any node can search for that key near its position. JavaScript holds 53 bits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Cursor(pub u64);
-
-impl Cursor {
-    /// The beginning of a scan, and its end.
-    pub const ZERO: Cursor = Cursor(0);
-    const POSITION_UNIT: usize = 64;
-    const POSITION_UNITS_MAX: usize = (1 << 21) - 1;
-
-    pub fn from_key(key: &[u8], position: usize) -> Cursor {
-        let units = (position / Cursor::POSITION_UNIT).min(Cursor::POSITION_UNITS_MAX);
-        Cursor((units as u64) << 32 | u64::from(Cursor::hash_of(key)))
-    }
-
-    pub fn position(self) -> usize {
-        ((self.0 >> 32) as usize).min(Cursor::POSITION_UNITS_MAX) * Cursor::POSITION_UNIT
-    }
-
-    pub fn may_stand_for(self, key: &[u8]) -> bool {
-        self.0 as u32 == Cursor::hash_of(key)
-    }
-
-    /// FNV-1a, and never 0. A logged scan depends on it.
-    fn hash_of(key: &[u8]) -> u32 {
-        key.iter().fold(0x811c_9dc5, |hash: u32, byte| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193)).max(1)
-    }
-}
-
-/// Where a `SCAN` goes on.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Resume {
-    /// This node has given out the cursor, and knows its key.
-    Key(Bytes),
-    /// If no key near its position fits the cursor, the scan begins again. Redis's clients expect duplicates.
-    Cursor(Cursor),
 }

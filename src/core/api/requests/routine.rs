@@ -250,6 +250,8 @@ pub enum RoutineCondition {
     /// The command directly before this one is a routine whose conditions have held. It must have the same log entry and the same caller. So the
     /// scripts of a pipeline take effect only up to the first one that must run again. It needs `PIPELINES_LEVEL`.
     PreviousHeld,
+    /// The store knows that only Redis's clients have written its keys. It needs `REDIS_ONLY_LEVEL`.
+    RedisOnly,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -358,7 +360,7 @@ impl RoutineCondition {
                 visit(Operand::Range(range))
             }
             RoutineCondition::RedisPrefix(prefix) => visit(Operand::Value(prefix)),
-            RoutineCondition::PreviousHeld => {}
+            RoutineCondition::PreviousHeld | RoutineCondition::RedisOnly => {}
             RoutineCondition::Each { range, attribute, .. } => {
                 visit(Operand::Range(range));
                 if let Attribute::Value(value) = attribute {
@@ -407,7 +409,7 @@ impl Instruction {
             Scan { scan, .. } | Page { scan, .. } => visit(Operand::Range(&scan.range)),
             ScanOn { scan, from } => {
                 visit(Operand::Range(&scan.range));
-                if let Resume::Key(key) = from {
+                if let Resume::Key(key) | Resume::KeyOfCursor(key, _) = from {
                     visit(Operand::Key(key));
                 }
             }

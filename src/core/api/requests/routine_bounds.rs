@@ -5,11 +5,12 @@ use raftkv_base::limits::{
     ACCESS_ENVELOPE_VERSION, CALLERS_ENVELOPE_VERSION, COMMAND_OVERHEAD_BYTES, COMPARISONS_ENVELOPE_VERSION,
     ENVELOPE_OPERATIONS_MAX, ETCD_ENVELOPE_VERSION, FOUND_OVERHEAD_BYTES, KEY_LISTS_ENVELOPE_VERSION, KEY_WORK_BYTES,
     LOGGED_RENEWALS_ENVELOPE_VERSION, MARKED_LEASES_ENVELOPE_VERSION, OLD_TRANSACTION_BYTES_MAX, OLD_VALUE_BYTES_MAX,
-    PAST_QUERIES_ENVELOPE_VERSION, PIPELINES_ENVELOPE_VERSION, REDIS_ENVELOPE_VERSION, REDIS_PREFIX_ENVELOPE_VERSION,
-    ROUTINE_ANSWER_BYTES_MAX, ROUTINE_STORED_BYTES_MAX, TRANSACTION_KEYS_MAX, VALUE_BYTES_MAX,
-    WRITE_ORDER_ENVELOPE_VERSION,
+    PAST_QUERIES_ENVELOPE_VERSION, PIPELINES_ENVELOPE_VERSION, REDIS_ENVELOPE_VERSION, REDIS_ONLY_ENVELOPE_VERSION,
+    REDIS_PREFIX_ENVELOPE_VERSION, ROUTINE_ANSWER_BYTES_MAX, ROUTINE_STORED_BYTES_MAX, TRANSACTION_KEYS_MAX,
+    VALUE_BYTES_MAX, WRITE_ORDER_ENVELOPE_VERSION,
 };
 
+use super::redis::Resume;
 use super::routine::{Expiry, Instruction, Operand, RoutineCondition};
 use crate::access::limits::{ACCESS_BYTES_MAX, NAME_BYTES_MAX};
 use crate::access::{AccessChange, AccessQuery, PackAccess};
@@ -115,9 +116,10 @@ impl RoutineBounds {
                 self.writes = true;
                 self.require(REDIS_ENVELOPE_VERSION);
             }
-            ScanOn { .. } => {
+            ScanOn { from, .. } => {
                 self.reply_bytes += ROUTINE_ANSWER_BYTES_MAX;
-                self.require(REDIS_ENVELOPE_VERSION);
+                let is_new_form = matches!(from, Resume::KeyOfCursor(..));
+                self.require(if is_new_form { REDIS_ONLY_ENVELOPE_VERSION } else { REDIS_ENVELOPE_VERSION });
             }
             QueryPast(_) | Survey(_) => {
                 (self.reads_time, self.scans, self.reply_bytes) = (true, true, ROUTINE_ANSWER_BYTES_MAX);
@@ -188,6 +190,7 @@ impl RoutineBounds {
             Ttl { .. } => self.reads_time = true,
             Holds { .. } | Lists { .. } | Counts { .. } | RedisPrefix(_) => self.require(REDIS_ENVELOPE_VERSION),
             PreviousHeld => self.require(PIPELINES_ENVELOPE_VERSION),
+            RedisOnly => self.require(REDIS_ONLY_ENVELOPE_VERSION),
             Exists(_) | Absent(_) | Unchanged { .. } | Each { .. } => {}
         }
     }

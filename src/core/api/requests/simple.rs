@@ -85,7 +85,7 @@ impl SimpleExpected {
             Expected::Version(how, version) => SimpleExpected::Version(how, version),
             Expected::Revision(how, revision) => SimpleExpected::Revision(how, revision),
             Expected::Created(how, revision) => SimpleExpected::Created(how, revision),
-            Expected::Value(..) => return None,
+            Expected::Value(..) | Expected::Number(..) => return None,
         })
     }
 

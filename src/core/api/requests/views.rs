@@ -117,6 +117,7 @@ view! {
         Version(how: Comparison, operand: u64),
         Revision(how: Comparison, operand: Revision),
         Created(how: Comparison, operand: Revision),
+        Number(how: Comparison, operand: i64),
     }
 }
 

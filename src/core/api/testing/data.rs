@@ -23,12 +23,13 @@ pub fn transaction(random: &mut Random) -> Transaction {
     let condition = |random: &mut Random| {
         let how =
             [Comparison::Equal, Comparison::NotEqual, Comparison::Less, Comparison::Greater][random.below(4) as usize];
-        let expected = match random.below(6) {
+        let expected = match random.below(7) {
             0 => Expected::Exists,
             1 => Expected::Absent,
             2 => Expected::Value(how, bytes(random, 0)),
             3 => Expected::Version(how, number(random)),
             4 => Expected::Revision(how, revision(random)),
+            5 => Expected::Number(how, number(random).cast_signed()),
             _ => Expected::Created(how, revision(random)),
         };
         Condition::new(bytes(random, 1), expected)
@@ -146,7 +147,7 @@ fn condition(random: &mut Random) -> RoutineCondition {
         4 => RoutineCondition::Lists { range: range(random), hash: random.next() },
         5 => RoutineCondition::Counts { range: range(random), keys: number(random) },
         6 => RoutineCondition::RedisPrefix(bytes(random, 0)),
-        7 => RoutineCondition::PreviousHeld,
+        7 => one_of([RoutineCondition::PreviousHeld, RoutineCondition::RedisOnly], random),
         _ => RoutineCondition::Each {
             range: range(random),
             how,
@@ -205,7 +206,9 @@ pub fn instruction(random: &mut Random) -> Instruction {
         ),
         11 => one_of([BeginScript, Publish { channel: key, message: bytes(random, 0) }], random),
         12 => {
-            let from = one_of([Resume::Key(key), Resume::Cursor(Cursor(random.next()))], random);
+            let cursor = Cursor(random.next());
+            let from =
+                one_of([Resume::Key(key.clone()), Resume::Cursor(cursor), Resume::KeyOfCursor(key, cursor)], random);
             ScanOn { scan: scan(random).into(), from }
         }
         _ => one_of::<fn(_) -> _, _>([Refuse, Get, Length, TimeLeft, Delete], random)(key),

@@ -499,7 +499,7 @@ pub fn envelope(random: &mut Random) -> Envelope {
         commands = commands.into_iter().flat_map(as_caller).collect();
     }
     let version = commands.iter().map(Command::version).max().unwrap_or(1);
-    Envelope { version, cluster_time_ms: random.next(), commands, date_ms: number(random) }
+    Envelope { version, cluster_time_ms: random.next(), commands, date_ms: number(random), is_from_redis: flag(random) }
 }
 
 fn command(random: &mut Random) -> Command {

@@ -93,6 +93,8 @@ pub enum ToNet {
         request: Request,
         /// See [`Origin::is_interleaved`].
         is_interleaved: bool,
+        /// See [`Origin::is_from_redis`].
+        is_from_redis: bool,
     },
     ForwardReply {
         to: NodeId,
@@ -158,6 +160,8 @@ pub enum FromNet {
         request: Request,
         /// See [`Origin::is_interleaved`].
         is_interleaved: bool,
+        /// See [`Origin::is_from_redis`].
+        is_from_redis: bool,
     },
     ForwardReply {
         from: NodeId,

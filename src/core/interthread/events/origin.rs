@@ -88,6 +88,8 @@ pub struct Origin {
     pub charge: Charge,
     /// The request is a read between writes of its connection, and the later writes don't wait for its reply. It travels like a write.
     pub is_interleaved: bool,
+    /// The client speaks Redis's protocol, so a flush of Redis may delete the keys that the request writes.
+    pub is_from_redis: bool,
 }
 
 /// A request's slot in its loop's table of requests in flight, which detects slow requests. The lowest bit says whether
@@ -164,6 +166,7 @@ impl Origin {
             in_flight: InFlightId::NONE,
             charge: Charge::NONE,
             is_interleaved: false,
+            is_from_redis: false,
         }
     }
 

@@ -138,6 +138,7 @@ impl StoreBuilder {
             }
             AuxiliaryItem::Url(node, url) => self.store.urls.insert(node, Bytes::copy_from_slice(url)),
             AuxiliaryItem::Staged(part) => self.store.staged.restore(part),
+            AuxiliaryItem::RedisOnly => self.store.redis_only.restore(),
             AuxiliaryItem::Access => require(self.store.access.restore(item).is_some())?,
             AuxiliaryItem::OldestKeys(keys) => {
                 require(keys.is_sorted_by(|one, other| one < other))?;

@@ -40,6 +40,9 @@ impl Store {
         mut results: Option<&mut Vec<CommandResult>>,
         mut reads: Option<&mut dyn ReadsBetweenCommands>,
     ) {
+        if !self.context.is_from_redis() {
+            self.redis_only.on_other_commands(|| commands.iter().any(LoggedCommand::may_put));
+        }
         // This holds for the whole entry: an entry with callers begins with a caller, and a change of the users has its own entry.
         let has_users =
             self.access.rules().is_in_use() || commands.first().and_then(LoggedCommand::named_caller).is_some();

@@ -26,7 +26,8 @@ impl Store {
         let history = self.revisions.history().map(History::digest).unwrap_or_default();
         let for_etcd = self.retention.digest().plus(self.urls.digest()).plus(self.expiries.states_digest());
         let others = self.sessions.digest().plus(self.counters().digest()).plus(self.expiries.digest());
-        history.plus(others).plus(for_etcd).plus(Digest::from_access(self.access.rules())).plus(self.staged.digest())
+        let for_redis = self.staged.digest().plus(self.redis_only.digest());
+        history.plus(others).plus(for_etcd).plus(Digest::from_access(self.access.rules())).plus(for_redis)
     }
 
     /// The last items of the auxiliary state, which need [`ETCD_LEVEL`] or more.
@@ -39,7 +40,8 @@ impl Store {
             .into_iter()
             .chain(self.urls.items())
             .chain(oldest_keys.map(auxiliary::oldest_keys_item));
-        for_etcd.map(Bytes::from).chain(self.access.rules().items().chain(self.staged.items()).cloned()).collect()
+        let packed = self.access.rules().items().chain(self.staged.items()).cloned();
+        for_etcd.map(Bytes::from).chain(packed).chain(self.redis_only.item().map(Bytes::from_static)).collect()
     }
 
     /// A copy of the current state that never changes. It costs next to nothing now; each later write copies the tree
@@ -111,6 +113,7 @@ impl Store {
         }
         auxiliary.others =
             self.access.rules().items().filter(|item| Access::has_backup_tag_of(item)).cloned().collect();
+        auxiliary.others.extend(self.redis_only.item().map(Bytes::from_static));
         auxiliary.digest =
             auxiliary.others.iter().map(|item| auxiliary::item_digest(item)).fold(auxiliary.digest, Digest::plus);
         Frozen::new(self.view(), auxiliary)

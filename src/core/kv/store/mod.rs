@@ -25,7 +25,8 @@ use std::mem;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftkv_base::limits::{LEAN_STORAGE_LEVEL, TRANSACTIONS_LEVEL};
+use raftkv_api::protobuf::LoggedEnvelope;
+use raftkv_base::limits::{LEAN_STORAGE_LEVEL, REDIS_ONLY_LEVEL, TRANSACTIONS_LEVEL};
 
 use self::view::View;
 use super::access::AccessState;
@@ -41,6 +42,7 @@ use super::history::refill::HistoryRefill;
 use super::key_lists::StagedLists;
 use super::key_writer::KeyWriter;
 use super::records::{ChangeCounts, Records};
+use super::redis_only::RedisOnly;
 use super::retention::Retention;
 use super::revisions::Revisions;
 use super::sessions::Sessions;
@@ -61,6 +63,7 @@ pub struct Store {
     staged: StagedLists,
     retention: Retention,
     urls: AnnouncedUrls,
+    redis_only: RedisOnly,
 
     context: EntryContext,
     backlog: Option<Box<Backlog>>,
@@ -113,6 +116,18 @@ impl Store {
     #[inline]
     pub fn on_date(&mut self, date_ms: u64) {
         self.context.on_date(date_ms);
+    }
+
+    /// Takes all fields of the envelope whose commands follow.
+    #[inline]
+    pub fn on_envelope(&mut self, envelope: &LoggedEnvelope<'_>) {
+        self.on_time(envelope.cluster_time_ms);
+        self.on_date(envelope.date_ms);
+        if envelope.is_from_redis && self.context.level() >= REDIS_ONLY_LEVEL {
+            self.settle();
+            self.context.on_entry_from_redis();
+            self.redis_only.on_entry_from_redis(self.records.tree());
+        }
     }
 
     /// Counts the work that the size of the commands does not show, in keys: ranges, trims and large stored values. The

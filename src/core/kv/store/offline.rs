@@ -20,6 +20,7 @@ impl Store {
         let began = self.revisions.current();
         let author = if command.kind == CommandKind::Expire { AuthorId::EXPIRY } else { self.access.author_of(caller) };
         self.context.on_caller(caller);
+        self.redis_only.on_other_commands(|| command.may_grow());
         let mut result = self.execute(command, Authorization::Pending(caller));
         self.context.on_result(&result);
         self.revisions.note_metadata(began, author, &self.context);

@@ -174,6 +174,11 @@ impl<'a> View<'a> {
         self.access().authorizer(caller, self.expiries())
     }
 
+    /// See [`raftkv_api::RoutineCondition::RedisOnly`].
+    pub fn is_redis_only(self) -> bool {
+        self.store.redis_only.covers(self.records())
+    }
+
     /// The URL that a member has announced for its HTTP port.
     pub fn url_of(self, node: NodeId) -> Option<&'a Bytes> {
         self.store.urls.get(node)

@@ -30,8 +30,10 @@ pub fn change(store: &mut Store, change: AccessChange) {
 /// Applies the commands as one entry, and leaves the backlog.
 pub fn apply_entry(store: &mut Store, commands: Vec<Command>) -> Vec<CommandResult> {
     let version = commands.iter().map(Command::version).max().unwrap();
-    let (data, mut results) =
-        (encode_envelope(&Envelope { version, cluster_time_ms: 0, date_ms: 0, commands }), Vec::new());
+    let (data, mut results) = (
+        encode_envelope(&Envelope { version, cluster_time_ms: 0, date_ms: 0, is_from_redis: false, commands }),
+        Vec::new(),
+    );
     store.apply_all(&read_envelope(&data).unwrap().commands, Some(&mut results));
     results
 }

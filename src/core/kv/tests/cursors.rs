@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use raftkv_api::redis::{Cursor, Resume};
 use raftkv_api::{Instruction, InstructionResult, KeyRange, Routine};
-use raftkv_base::limits::REDIS_LEVEL;
+use raftkv_base::limits::{FINITE_SCANS_LEVEL, REDIS_LEVEL};
 
 use super::*;
 
@@ -12,8 +12,12 @@ fn name(position: usize) -> String {
 }
 
 fn with_keys(count: usize) -> Store {
+    with_keys_at(FINITE_SCANS_LEVEL, count)
+}
+
+fn with_keys_at(level: u32, count: usize) -> Store {
     let mut store = Store::new();
-    store.on_level(REDIS_LEVEL);
+    store.on_level(level);
     for key in (0..count).map(name) {
         store.apply(&put(key, "v"));
     }
@@ -59,7 +63,49 @@ fn a_scan_lists_each_key_once_although_its_client_deletes_nearly_all_of_each_pag
             delete(store, key.clone());
         }
     };
-    assert_eq!(scan_all(&mut with_keys(4500), delete_most), all);
+    for level in [REDIS_LEVEL, FINITE_SCANS_LEVEL] {
+        assert_eq!(scan_all(&mut with_keys_at(level, 4500), delete_most), all);
+    }
+}
+
+#[test]
+fn a_scan_ends_although_each_listed_key_is_replaced_by_a_later_one() {
+    let move_ahead = |store: &mut Store, key: &Bytes| {
+        let position: usize = str::from_utf8(&key[2..]).unwrap().parse().unwrap();
+        delete(store, key.clone());
+        store.apply(&put(name(position + 4500), "v"));
+    };
+    let listed = scan_all(&mut with_keys(4500), move_ahead);
+    assert_eq!(listed[..4500], Vec::from_iter((0..4500).map(name)));
+    assert!(listed.len() < 4500 + 256, "{} keys", listed.len());
+    // An old log replays with its old results.
+    assert!(scan_all(&mut with_keys_at(FINITE_SCANS_LEVEL - 1, 4500), move_ahead).len() > 10_000);
+}
+
+#[test]
+fn a_page_ends_within_a_long_run_of_new_keys_and_the_scan_finds_the_old_keys_after_it() {
+    let mut store = with_keys(1024);
+    let (_, cursor) = page_from(&store, Cursor::ZERO);
+    (0..256).for_each(|_| _ = store.apply(&put(name(1023), "replaced")));
+    (0..20_000).for_each(|number| _ = store.apply(&put(format!("{}/{number}", name(1000)), "v")));
+    let (mut keys, mut cursor) = page_from(&store, cursor);
+    assert_eq!(keys, [name(1000)]);
+    while cursor != Cursor::ZERO {
+        let (page, next) = page_from(&store, cursor);
+        keys.extend(page);
+        cursor = next;
+    }
+    keys.retain(|key| key.len() == name(0).len());
+    assert_eq!(keys, Vec::from_iter((1000..1024).map(name)));
+}
+
+#[test]
+fn a_scan_goes_on_from_a_cursor_of_the_previous_level() {
+    let mut store = with_keys_at(FINITE_SCANS_LEVEL - 1, 2500);
+    let (_, cursor) = page_from(&store, Cursor::ZERO);
+    store.on_level(FINITE_SCANS_LEVEL);
+    let (keys, cursor) = page_from(&store, cursor);
+    assert!(keys[0] == name(1000) && cursor.has_horizon());
 }
 
 #[test]
@@ -84,7 +130,7 @@ fn a_scan_begins_again_if_the_key_of_its_cursor_is_gone() {
 
 #[test]
 fn a_cursor_tells_nothing_about_the_keys_outside_its_range() {
-    let mut store = with_keys(1100);
+    let mut store = with_keys_at(REDIS_LEVEL, 1100);
     let (_, cursor) = page_from(&store, Cursor::ZERO);
     for position in 0..3000 {
         store.apply(&put(format!("a/{position}"), "v"));

@@ -27,6 +27,10 @@ fn holds(state: &State, Condition { key, expected }: &Condition) -> bool {
         ExpectedView::Version(how, version) => compare(found.map_or(0, |found| found.version), *how, *version),
         ExpectedView::Revision(how, at) => compare(found.map_or(0, |found| found.mod_revision.0), *how, at.0),
         ExpectedView::Created(how, at) => compare(found.map_or(0, |found| found.create_revision.0), *how, at.0),
+        ExpectedView::Number(how, number) => {
+            let stored = found.map_or(Ok(0), |found| String::from_utf8_lossy(&found.value).parse());
+            stored.is_ok_and(|stored| compare(stored, *how, *number))
+        }
     }
 }
 
@@ -147,6 +151,7 @@ impl Dice {
                 version,
                 Expected::Revision(how, near),
                 Expected::Created(how, near),
+                Expected::Number(how, dice.one_of([-1, 0, 1, 10])),
             ];
             Condition { key: dice.key(), expected: dice.one_of(all) }
         });

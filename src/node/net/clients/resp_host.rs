@@ -23,7 +23,7 @@ use raftkv_interthread::memory_shares::{SMALL_REPLY_BYTES, SharedSum};
 use raftkv_kv::View;
 use raftkv_metrics::NetCounters;
 use raftkv_redis::SharedRedis;
-use raftkv_redis::{Channels, NodeFigures, PlanHost, RespHost};
+use raftkv_redis::{Channels, FlushPolicy, NodeFigures, PlanHost, RespHost};
 
 use crate::clients::bounded_cache::BoundedCache;
 use crate::limits::{RESP_CURSORS_BYTES_MAX, RESP_SCRIPTS_BYTES_MAX};
@@ -112,8 +112,8 @@ impl PlanHost for NetHost {
         self.parts.redis.receivers(channel, self.unix_ms())
     }
 
-    fn warn_of_flush(&self) {
-        self.parts.redis.warn_of_flush(self.unix_ms());
+    fn flush_policy(&self) -> FlushPolicy {
+        self.parts.redis.flush_policy()
     }
 }
 

@@ -110,6 +110,7 @@ impl OrderedClient {
             requests,
             admitted,
             is_interleaved,
+            is_from_redis: matches!(self.pipeline.protocol, ConnectionProtocol::Redis(_)),
             requester: self.requester(),
             ..Origin::new(self.address(), sequence)
         }

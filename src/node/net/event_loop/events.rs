@@ -88,9 +88,13 @@ impl Net {
                 let (links, mut io) = peers.with_sockets(table, consensus);
                 links.on_send(&mut io, message);
             }
-            ToNet::Forward { to, id, term, caller, request, is_interleaved } => {
+            ToNet::Forward { to, id, term, caller, request, is_interleaved, is_from_redis } => {
                 let (links, mut io) = peers.with_sockets(table, consensus);
-                links.on_forward(&mut io, to, ForwardedRequest { id, term, caller, request, is_interleaved });
+                links.on_forward(
+                    &mut io,
+                    to,
+                    ForwardedRequest { id, term, caller, request, is_interleaved, is_from_redis },
+                );
             }
             ToNet::ForwardReply { to, id, mut reply, is_interleaved } => {
                 port.tls_report.add_to(&mut reply, &port.roster, &port.shared);

@@ -146,6 +146,7 @@ fn two_nodes_link_both_ways_and_exchange_messages_forwards_and_answers() {
         term: Term(3),
         request: get(),
         is_interleaved: false,
+        is_from_redis: false,
     });
     let forwarded = two.expect("a forwarded request", |event| match event {
         FromNet::Forwarded { from, id, term, request, .. } => Some((from, id, term, request)),
@@ -538,6 +539,7 @@ fn a_request_that_can_not_be_forwarded_is_refused_for_certain() {
         term: Term(1),
         request: get(),
         is_interleaved: false,
+        is_from_redis: false,
     });
     let (from, id, reply) = node.unsent();
     assert_eq!((from, id, reply.result.unwrap_err().code), (node_id(2), 1, ErrorCode::NoLeader));
@@ -571,6 +573,7 @@ fn a_forwarded_keep_alive_overtakes_a_backlog_that_keeps_other_requests_out() {
         term: Term(1),
         request,
         is_interleaved: false,
+        is_from_redis: false,
     };
     let mut events = Vec::from_iter((0..APPENDS).map(|_| ToNet::Send { message: append(1, 2, 200_000) }));
     events.extend([forward(1, Request::Lease(LeaseCommand::Keep(LeaseId(7)))), forward(2, get())]);
@@ -684,6 +687,7 @@ fn a_list_of_writes_is_forwarded_only_to_a_leader_that_knows_lists() {
         term: Term(1),
         request: request.clone(),
         is_interleaved: false,
+        is_from_redis: false,
     };
     let (node, _peer) = linked_to(WRITE_LISTS_LEVEL - 1);
     node.send(forward());
@@ -697,7 +701,14 @@ fn a_list_of_writes_is_forwarded_only_to_a_leader_that_knows_lists() {
     let heard = raftkv_wire::decode_peer(peer.frame(), node_id(1), node_id(2), InstanceId(1)).unwrap();
     assert_eq!(
         heard,
-        PeerFrame::Forward { caller: Default::default(), id: 7, term: Term(1), request, is_interleaved: false }
+        PeerFrame::Forward {
+            caller: Default::default(),
+            id: 7,
+            term: Term(1),
+            request,
+            is_interleaved: false,
+            is_from_redis: false
+        }
     );
 }
 
@@ -711,6 +722,7 @@ fn a_transaction_is_not_forwarded_to_an_older_leader() {
         term: Term(1),
         request: Transaction::new().into(),
         is_interleaved: false,
+        is_from_redis: false,
     });
     let refusal = node.expect("a refusal", |event| match event {
         FromNet::Unsent { id: 7, reply, .. } => reply.result.err(),

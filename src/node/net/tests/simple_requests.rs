@@ -36,7 +36,9 @@ impl PlanHost for Host {
         0
     }
 
-    fn warn_of_flush(&self) {}
+    fn flush_policy(&self) -> raftkv_redis::FlushPolicy {
+        raftkv_redis::FlushPolicy::default()
+    }
 }
 
 impl RespHost for Host {

@@ -123,7 +123,8 @@ impl Forwarder {
             request: Some(request.clone()),
         });
         let caller = if mutant(Guard::CallerForwarded) { Caller::NODE } else { recipient.caller() };
-        effects.net.push(ToNet::Forward { to, id, term, caller, request, is_interleaved });
+        let is_from_redis = recipient.is_from_redis();
+        effects.net.push(ToNet::Forward { to, id, term, caller, request, is_interleaved, is_from_redis });
     }
 
     /// Holds a request until a leader is reachable, or answers it if the client should look elsewhere.

@@ -13,7 +13,13 @@ use super::*;
 use crate::AccessSettings;
 
 fn entry_of(index: u64, command: Command) -> Entry {
-    let envelope = Envelope { version: command.version(), cluster_time_ms: 0, date_ms: 0, commands: vec![command] };
+    let envelope = Envelope {
+        version: command.version(),
+        cluster_time_ms: 0,
+        date_ms: 0,
+        is_from_redis: false,
+        commands: vec![command],
+    };
     entry(index, 2, EntryKind::Commands, raftkv_api::protobuf::encode_envelope(&envelope))
 }
 

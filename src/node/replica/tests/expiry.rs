@@ -123,7 +123,13 @@ fn after_a_long_outage_the_leader_extends_the_leases_before_any_expires() {
 fn a_node_that_has_just_started_assumes_no_outage_after_a_timestamp_of_its_leader() {
     for (cluster_time_ms, extends) in [(0, true), (5, false)] {
         let grant = Command::from_write(Request::Lease(LeaseCommand::Grant { ttl: Duration::from_secs(60) }));
-        let envelope = Envelope { version: grant.version(), cluster_time_ms, commands: vec![grant], date_ms: 0 };
+        let envelope = Envelope {
+            version: grant.version(),
+            cluster_time_ms,
+            commands: vec![grant],
+            date_ms: 0,
+            is_from_redis: false,
+        };
         let entries = vec![
             entry(2, 2, EntryKind::Level, ETCD_LEVEL.to_be_bytes().to_vec().into()),
             entry(3, 2, EntryKind::Commands, raftkv_api::protobuf::encode_envelope(&envelope)),

@@ -130,6 +130,7 @@ fn requests_about_a_node_itself_are_not_answered_for_another_node() {
             term: Term(2),
             request,
             is_interleaved: false,
+            is_from_redis: false,
         });
         let [ToNet::ForwardReply { id: 7, reply, .. }] = &forwarded.net[..] else { panic!("{forwarded:?}") };
         assert_eq!(code(reply), Some(ErrorCode::BadArguments));

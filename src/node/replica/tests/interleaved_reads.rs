@@ -30,7 +30,10 @@ fn forward(rig: &mut Rig, first: u64, steps: &[Step]) -> Effects {
         for (id, step) in (first..).zip(steps) {
             let (from, instance, term, caller) = (node(2), instance(2), Term(2), Caller::ANONYMOUS);
             let (request, is_interleaved) = (request_of(*step), step.is_none());
-            replica.on_net(FromNet::Forwarded { from, instance, id, term, caller, request, is_interleaved }, effects);
+            replica.on_net(
+                FromNet::Forwarded { from, instance, id, term, caller, request, is_interleaved, is_from_redis: false },
+                effects,
+            );
         }
     })
 }

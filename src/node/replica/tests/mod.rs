@@ -142,6 +142,7 @@ fn a_request_for_latencies_that_comes_to_consensus_is_refused() {
         term: Term(2),
         request: Request::Latency,
         is_interleaved: false,
+        is_from_redis: false,
     };
     let effects = rig.on_net(forwarded);
     let [ToNet::ForwardReply { id: 7, reply, .. }] = &effects.net[..] else { panic!("{effects:?}") };
@@ -339,6 +340,7 @@ fn a_forwarded_status_request_is_answered() {
         term: Term(2),
         request,
         is_interleaved: false,
+        is_from_redis: false,
     };
     let effects = rig.on_net(forwarded);
     let status = |event: &ToNet| {
@@ -381,6 +383,7 @@ fn a_node_that_does_not_lead_certainly_refuses_forwarded_requests() {
             term: Term(1),
             request,
             is_interleaved: false,
+            is_from_redis: false,
         };
         let effects = rig.on_net(forwarded);
         let [ToNet::ForwardReply { to, id: 7, reply, .. }] = &effects.net[..] else { panic!("{effects:?}") };
@@ -404,6 +407,7 @@ fn a_write_that_was_forwarded_in_another_term_is_refused_and_never_proposed() {
             term: Term(term),
             request: put(),
             is_interleaved: false,
+            is_from_redis: false,
         };
         let effects = rig.on_net(forwarded);
         let refused = |event: &ToNet| match event {
@@ -566,6 +570,7 @@ fn a_forwarded_write_enters_the_log_only_in_its_term() {
             term: Term(term),
             request: put(),
             is_interleaved: false,
+            is_from_redis: false,
         });
         assert_eq!(rig.replica.view().last, LogIndex(last), "the write is meant for term {term}");
     }
@@ -584,6 +589,7 @@ fn a_follower_can_apply_a_forwarded_write_before_its_result_arrives() {
             term: Term(2),
             request: put(),
             is_interleaved: false,
+            is_from_redis: false,
         };
         leader.on_net(forwarded);
     }

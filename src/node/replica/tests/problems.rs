@@ -38,6 +38,7 @@ fn a_leader_short_of_space_refuses_puts_then_all_writes_and_names_the_disk() {
         term: Term(2),
         request,
         is_interleaved: false,
+        is_from_redis: false,
     };
     rig.on_disk(DiskEvent::Space(Space::Low));
     let own = "the disk of node 1 is nearly full, and only deletes are accepted; nothing was done; make room there and \

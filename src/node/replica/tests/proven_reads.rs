@@ -19,7 +19,16 @@ fn ask_index(rig: &mut Rig, directory: u32, token: u64) -> Effects {
 
 fn forward_get(rig: &mut Rig, directory: u32, id: u64) -> Effects {
     let (from, instance, caller) = (node(2), instance(directory), Default::default());
-    rig.on_net(FromNet::Forwarded { from, instance, id, term: Term(2), caller, request: get(), is_interleaved: false })
+    rig.on_net(FromNet::Forwarded {
+        from,
+        instance,
+        id,
+        term: Term(2),
+        caller,
+        request: get(),
+        is_interleaved: false,
+        is_from_redis: false,
+    })
 }
 
 /// The tokens and the ids of the answered requests.

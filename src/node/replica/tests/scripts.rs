@@ -384,6 +384,7 @@ impl Scripting {
             caller: Default::default(),
             request,
             is_interleaved: false,
+            is_from_redis: false,
         };
         self.step(|rig| rig.on_net(event));
     }

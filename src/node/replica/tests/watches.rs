@@ -81,6 +81,7 @@ fn a_follower_asks_for_the_commit_of_a_watched_key_and_of_no_other() {
             version: 1,
             cluster_time_ms: 1,
             date_ms: 0,
+            is_from_redis: false,
             commands,
         });
         let effects = rig.append(2, 2, (index - 1, 2), vec![entry(index, 2, EntryKind::Commands, data)], 2);

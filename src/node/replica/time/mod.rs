@@ -141,7 +141,7 @@ impl TurnContext {
         let commands: Vec<Command> = caller.into_iter().chain([command]).collect();
         let version = commands.iter().map(Command::version).max().expect("it has a command");
         let EntryTimes { cluster_time_ms, date_ms } = self.entry_times();
-        let envelope = Envelope { version, cluster_time_ms, commands, date_ms };
+        let envelope = Envelope { version, cluster_time_ms, commands, date_ms, is_from_redis: false };
         self.cluster.propose(self.now, raftkv_api::protobuf::encode_envelope(&envelope), &mut effects.raft)
     }
 

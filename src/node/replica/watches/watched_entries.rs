@@ -39,7 +39,7 @@ fn changes_access(entry: &Entry) -> bool {
 
 fn may_publish(entry: &Entry) -> bool {
     entry.kind == EntryKind::Commands
-        && matches!(version_of_envelope(&entry.data), REDIS_ENVELOPE_VERSION | PIPELINES_ENVELOPE_VERSION)
+        && matches!(version_of_envelope(&entry.data), REDIS_ENVELOPE_VERSION | PIPELINES_ENVELOPE_VERSION..)
 }
 
 impl WatchedEntries {

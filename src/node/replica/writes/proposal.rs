@@ -8,12 +8,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftkv_api::access::limits::CALLER_BYTES_MAX;
-use raftkv_api::protobuf::{LARGE_WRITE_BYTES_MIN, append_command, encode_envelope_with, encoded_bytes_max};
-use raftkv_api::{Command, CommandKind, EntryTimes, Error, GroupAdmission, Request, Routine, WriteGroup};
+use raftkv_api::protobuf::{
+    LARGE_WRITE_BYTES_MIN, append_command, encode_envelope_with, encoded_bytes_max, try_each_command,
+};
+use raftkv_api::{Command, CommandKind, EntryTimes, EnvelopeHead, Error, GroupAdmission, Request, Routine, WriteGroup};
 use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{
     BATCH_BYTES_MAX, CALLERS_ENVELOPE_VERSION, ENTRY_DATA_BYTES_MAX, ENVELOPE_OPERATIONS_MAX, ENVELOPE_VERSION,
-    SESSION_OVERHEAD_BYTES, TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX, WRITES_BYTES_MAX, WRITES_MAX,
+    REDIS_ONLY_LEVEL, SESSION_OVERHEAD_BYTES, TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX, WRITES_BYTES_MAX,
+    WRITES_MAX,
 };
 use raftkv_base::{Moment, Term, lowered};
 use raftkv_raft::Proposed;
@@ -197,6 +200,12 @@ impl Proposal {
         }
     }
 
+    /// Whether a write may give a key a value.
+    fn may_put(&self) -> bool {
+        let Some(group) = self.encoded_group() else { return self.commands.iter().any(Command::may_grow) };
+        try_each_command(group.encoded(), |command| if command.may_put() { Err(()) } else { Ok(()) }).is_err()
+    }
+
     /// The bytes that the routines may copy.
     pub fn copied_bytes(&self) -> u64 {
         self.commands.iter().filter_map(Command::routine).map(|routine| routine.demands().copied_bytes as u64).sum()
@@ -286,19 +295,28 @@ impl Proposal {
     }
 }
 
-/// Encodes the data of an entry. If any request has a user, a `Caller` command comes before the first request, and
-/// before each request whose caller differs from the previous one.
-pub fn encode_entry(times: EntryTimes, proposals: &[Proposal]) -> Bytes {
+/// See [`raftkv_api::Envelope::is_from_redis`]. Other clients' deletes and keep-alives may share such an entry.
+#[inline]
+fn are_from_redis(proposals: &[Proposal]) -> bool {
+    let is_from_redis = |proposal: &Proposal| proposal.recipient.is_from_redis();
+    proposals.iter().any(is_from_redis)
+        && proposals.iter().all(|proposal| is_from_redis(proposal) || !proposal.may_put())
+}
+
+/// Encodes the data of an entry that will be applied at the feature level `level`. If any request has a user, a `Caller` command
+/// comes before the first request, and before each request whose caller differs from the previous one.
+pub fn encode_entry(level: u32, times: EntryTimes, proposals: &[Proposal]) -> Bytes {
     let version = proposals.iter().map(Proposal::version).fold(ENVELOPE_VERSION, u32::max);
+    let head = EnvelopeHead { version, times, is_from_redis: level >= REDIS_ONLY_LEVEL && are_from_redis(proposals) };
     let bytes_max: usize = proposals.iter().map(Proposal::encoded_bytes_max).sum();
     if proposals.iter().all(|proposal| proposal.recipient.caller().is_anonymous()) {
-        return encode_envelope_with(version, times, bytes_max, |data| {
+        return encode_envelope_with(head, bytes_max, |data| {
             proposals.iter().for_each(|proposal| proposal.append_to(data))
         });
     }
     let by_caller = proposals.chunk_by(|one, next| one.recipient.caller() == next.recipient.caller());
     let bytes_max = bytes_max + by_caller.clone().count() * CALLER_BYTES_MAX;
-    encode_envelope_with(version.max(CALLERS_ENVELOPE_VERSION), times, bytes_max, |data| {
+    encode_envelope_with(EnvelopeHead { version: version.max(CALLERS_ENVELOPE_VERSION), ..head }, bytes_max, |data| {
         for same_caller in by_caller {
             append_command(&CommandKind::Caller(same_caller[0].recipient.caller()).into(), data);
             same_caller.iter().for_each(|proposal| proposal.append_to(data));

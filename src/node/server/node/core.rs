@@ -16,7 +16,7 @@ use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{KnownMembers, Outbox, PeerCredit};
 use raftkv_interthread::foreign_addresses::ForeignAddresses;
 use raftkv_metrics::Stages;
-use raftkv_redis::SharedRedis;
+use raftkv_redis::{FlushPolicy, SharedRedis};
 use raftkv_replica::limits::REJOIN_SILENCE_MIN;
 use raftkv_replica::{AccessSettings, RootPassword};
 use raftkv_threads::{Inbox, InboxSender, Spin, inbox, wake_cost};
@@ -125,7 +125,7 @@ pub struct OpenedCore {
 impl OpenedCore {
     /// Recovers the log, and makes everything in it durable again. Calls `progress` for each batch that it has read.
     pub fn open(parts: CoreParts, progress: &mut dyn FnMut(ReadSoFar)) -> Result<OpenedCore, OpenError> {
-        let CoreParts { tuning, memory_watch, data_dir, .. } = &parts;
+        let CoreParts { tuning, more, memory_watch, data_dir, .. } = &parts;
         let wakes = wake_cost::choose(tuning.spin);
         let stages = tuning.measure_stages.then(|| Arc::new(Stages::new(raftkv_clock::now)));
         let load_budget = memory_watch.load_budget().map(|budget| budget as _);
@@ -134,7 +134,9 @@ impl OpenedCore {
         let MoreSettings { call_limits, option_names, .. } = parts.more;
         let foreign_addresses = parts.foreign_addresses.clone();
         let shared = Arc::new(SharedState { call_limits, option_names, foreign_addresses, ..SharedState::default() });
-        Ok(OpenedCore { parts, log, wakes, inbox, receiver, shared, redis: Arc::default(), stages })
+        let flush_policy = if more.redis_flushes_all { FlushPolicy::AllKeys } else { FlushPolicy::OwnKeys };
+        let redis = Arc::new(SharedRedis::new(flush_policy));
+        Ok(OpenedCore { parts, log, wakes, inbox, receiver, shared, redis, stages })
     }
 
     pub fn report(&self) -> &RecoveryReport {

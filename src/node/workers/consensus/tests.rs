@@ -77,6 +77,7 @@ fn a_turn_takes_no_more_forwarded_writes_in_lists_than_one_by_one() {
         term: Term(1),
         request: list.clone(),
         is_interleaved: false,
+        is_from_redis: false,
     };
     let mut events = (0..1000).map(forwarded).map(ConsensusEvent::FromNet);
     consensus.peer_credit.take(1 << 30);

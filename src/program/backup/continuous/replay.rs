@@ -332,8 +332,7 @@ impl<'a> ChainReplay<'a> {
                 if last.0 - position.point.revision.0 < revisions_max(&envelope.commands) =>
             {
                 self.is_digest_exact = false;
-                self.store.on_time(envelope.cluster_time_ms);
-                self.store.on_date(envelope.date_ms);
+                self.store.on_envelope(&envelope);
                 self.store.apply_until(envelope.commands, last);
             }
             _ => drop(apply(&mut self.store, entry, Results::Unwanted).map_err(|error| error.to_string())?),

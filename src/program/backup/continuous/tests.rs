@@ -57,6 +57,7 @@ fn backup(write_hours: &[u64], end_hour: u64) -> tempfile::TempDir {
             cluster_time_ms: 1,
             commands: vec![command],
             date_ms: hour * HOUR_MS,
+            is_from_redis: false,
         };
         let entry = Entry { index, term: after.term, kind: EntryKind::Commands, data: encode_envelope(&envelope) };
         apply(&mut store, &entry, Results::Unwanted).unwrap();

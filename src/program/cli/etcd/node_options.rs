@@ -33,6 +33,7 @@ const FROM_VARIABLES: &[&str] = &[
     "log-memory-mib",
     "memory-mib",
     "net-threads",
+    "redis-flush",
     "request-timeout-ms",
     "requests-max",
     "rescue-password-file",

@@ -11,7 +11,7 @@ const GROUPS: [(&str, &str); 11] = [
     ("Membership and upgrades", "peer-suffix auto-rejoin compatible-with cluster"),
     ("TLS", "tls-cert tls-key tls-ca tls-client-ca tls-crl tls-mode"),
     ("The HTTP port", "http-host http-advertise http-connections-max"),
-    ("Access and audit", "audit-log audit-writes scripts root-password-file rescue-password-file"),
+    ("Access and audit", "audit-log audit-writes scripts redis-flush root-password-file rescue-password-file"),
     (
         "Elections and the leader lease",
         "leader-priority election-timeout-min-ms election-timeout-max-ms heartbeat-ms lease-reads lease-promise-ms \

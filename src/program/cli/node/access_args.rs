@@ -1,9 +1,9 @@
-//! The options of a node for the audit log, for scripts, and for root's password.
+//! The options of a node for the audit log, for Redis's scripts and flushes, and for root's password.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use clap::{ArgAction, Args};
+use clap::{ArgAction, Args, ValueEnum};
 use raftkv_api::access::Secret;
 use raftkv_api::access::limits::PASSWORD_BYTES_MAX;
 use raftkv_base::{NodeOption, OptionNames};
@@ -25,6 +25,12 @@ const INTERPRETER: Option<NewInterpreter> = Some(raftkv_lua::interpreter);
 #[cfg(not(feature = "scripts"))]
 const INTERPRETER: Option<NewInterpreter> = None;
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum RedisFlush {
+    Own,
+    All,
+}
+
 #[derive(Args, Clone, Debug)]
 pub struct AccessArgs {
     /// Append logins, refusals, backups and changes of users and members to this file, as lines of JSON [default: no audit log]
@@ -39,6 +45,11 @@ pub struct AccessArgs {
     /// Run Redis's Lua scripts. Give all nodes the same value
     #[arg(long, value_name = "on|off", value_parser = on_or_off, default_value = "on", action = ArgAction::Set)]
     scripts: bool,
+
+    /// With own, Redis's FLUSHDB and FLUSHALL fail if they could delete keys of other protocols. With all, they delete those keys
+    /// too. Give all nodes the same value
+    #[arg(long, value_name = "own|all", default_value = "own", hide_possible_values = true)]
+    redis_flush: RedisFlush,
 
     /// Require authentication. The leader turns it on, and adds root with the password in this file if that user is missing.
     /// Until then, the node admits only root's certificate. Give all nodes the same password [default: none]
@@ -65,6 +76,7 @@ impl AccessArgs {
             (Some(_), true) => AuditScope::AccessAndWrites,
         };
         more.interpreter = INTERPRETER.filter(|_| self.scripts);
+        more.redis_flushes_all = self.redis_flush == RedisFlush::All;
         more.rescue_password = self
             .rescue_password(names)
             .map_err(|why| OptionsError::from_sentence(NodeOption::RescuePasswordFile, why))?;

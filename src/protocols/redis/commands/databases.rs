@@ -17,17 +17,21 @@
 use bytes::Bytes;
 use raftkv_api::access::Home;
 use raftkv_api::redis::DATABASES;
+pub use raftkv_api::redis::MARKER_KEY;
 use raftkv_api::{Error, ErrorCode, Expiry, Instruction, KeyRange, Order, RoutineCondition};
 use raftkv_base::limits::REDIS_LEVEL;
 
 use super::plan::{AnswerShape, CommandPlan, MissingPrefix, PlanResult};
+use crate::host::FlushPolicy;
 use crate::resp::value::RespValue;
 use crate::resp::words::{RespCall, integer, keyword};
 
 pub const RESERVED: [u8; 12] = [0xff; 12];
-pub const MARKER_KEY: Bytes = Bytes::from_static(b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\0redis");
 pub const OCCUPIED: &str =
     "the databases 1 to 15 need the keys that begin with twelve bytes FF, and a program has stored its own there";
+
+const SHARED_STORE: &str = "the store may have keys of other protocols, and a flush would delete them; nothing was changed; \
+    confine Redis's clients with raftkv redis prefix, or allow it with raftkv node --redis-flush all";
 
 /// The keys that a client's commands name.
 #[derive(Clone, Debug, Default)]
@@ -181,21 +185,28 @@ pub fn flush(call: RespCall) -> PlanResult {
         ));
     }
     let (all, is_all) = (KeyRange::default(), call.name == "flushall");
-    if !call.scope.is_confined() && (is_all || call.scope.database == 0) {
-        call.host.warn_of_flush();
-    }
-    if call.host.level() < REDIS_LEVEL {
+    let reaches_other_protocols = !call.scope.is_confined() && (is_all || call.scope.database == 0);
+    let spares_other_protocols = reaches_other_protocols && call.host.flush_policy() == FlushPolicy::OwnKeys;
+    if call.host.level() < REDIS_LEVEL && !spares_other_protocols {
         return AnswerShape::Flushed.plan(Instruction::DeleteRange(all));
     }
-    let clear = if is_all && call.scope.is_confined() {
+    let mut clear = if is_all && call.scope.is_confined() {
         Instruction::Clear(all)
-    } else if is_all || (call.scope.database == 0 && !call.scope.is_confined()) {
+    } else if reaches_other_protocols {
         let others = is_all.then(|| all.clone().after(&MARKER_KEY, Order::Ascending));
         let ranges = [Scope::range_of(0, true)].into_iter().chain(others);
         if_marker_key_exists(ranges.map(Instruction::Clear).collect(), vec![Instruction::Clear(all)])
     } else {
         Instruction::Clear(Scope::range_of(call.scope.database, true))
     };
+    if spares_other_protocols {
+        let refusal = Instruction::Refuse(SHARED_STORE.into());
+        clear = Instruction::If {
+            conditions: vec![RoutineCondition::RedisOnly],
+            then: vec![clear],
+            otherwise: vec![refusal],
+        };
+    }
     // This node may lag, and know only an old key prefix. It would then delete the wrong keys, so the store checks the
     // prefix.
     let is_current = (!call.scope.has_home).then(|| RoutineCondition::RedisPrefix(call.scope.key_prefix.0.clone()));

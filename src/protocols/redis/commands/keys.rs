@@ -100,7 +100,7 @@ pub fn scan(call: RespCall) -> PlanResult {
     let range = glob.range();
     let shape = AnswerShape::Scanned { cursor, glob: wants_strings.then_some(glob) };
     if call.host.level() >= REDIS_LEVEL {
-        let from = known.map_or(Resume::Cursor(cursor), Resume::Key);
+        let from = Resume::new(cursor, known);
         let scan_on =
             |range| Instruction::ScanOn { scan: Box::new(Scan::keys(range).limit(count)), from: from.clone() };
         return over_range(call, range, shape, scan_on);

@@ -176,7 +176,7 @@ const SERVER: &[RespCommand] = &[
     row("command", -1, Reporting(|_| Request::Status, catalog::command), "[COUNT|DOCS|INFO|LIST]", "Lists commands"),
     row("config", -2, Reporting(|_| Request::Status, server::config), "GET pattern...", "Reads fixed settings"),
     row("dbsize", 1, Read(databases::dbsize), "", "Counts the keys of the database"),
-    row("flushall", -1, Write(databases::flush), "[ASYNC|SYNC]", "Deletes all keys, also those of other protocols"),
+    row("flushall", -1, Write(databases::flush), "[ASYNC|SYNC]", "Deletes all keys of all databases"),
     row("flushdb", -1, Write(databases::flush), "[ASYNC|SYNC]", "Deletes all keys of the database"),
     row("info", -1, Reporting(|_| Request::Status, info::info), "[section...]", "Describes the node"),
     row("readonly", 1, Read(server::no_cluster), "", "Says that this is no Redis Cluster"),

@@ -22,7 +22,7 @@ use raftkv_kv::{PendingEffects, ScriptDraft, ScriptEffects, View};
 
 use super::interpreter::Interpreter;
 use super::runner::{ScriptStore, answer_script_call};
-use crate::{PlanHost, SharedRedis};
+use crate::{FlushPolicy, PlanHost, SharedRedis};
 
 /// A job ends with the script whose effects reach this total.
 const JOB_EFFECTS_BYTES_MAX: usize = 1024 * 1024;
@@ -304,7 +304,7 @@ impl PlanHost for ScriptHost<'_> {
         self.redis.receivers(channel, self.unix_ms())
     }
 
-    fn warn_of_flush(&self) {
-        self.redis.warn_of_flush(self.unix_ms());
+    fn flush_policy(&self) -> FlushPolicy {
+        self.redis.flush_policy()
     }
 }

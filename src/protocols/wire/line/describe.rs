@@ -55,11 +55,13 @@ fn condition_text(Condition { key, expected }: &Condition, value_bytes_max: usiz
         ExpectedView::Exists => return format!("IF EXISTS {}", word(key)),
         ExpectedView::Absent => return format!("IF ABSENT {}", word(key)),
         ExpectedView::Value(how, value) => {
-            ("VALUE", how, value_start(&value[..value.len().min(value_bytes_max)], value.len()))
+            let subject = if expected.orders_number_as_bytes() { "BYTES" } else { "VALUE" };
+            (subject, how, value_start(&value[..value.len().min(value_bytes_max)], value.len()))
         }
         ExpectedView::Version(how, version) => ("VERSION", how, version.to_string()),
         ExpectedView::Revision(how, revision) => ("REVISION", how, revision.to_string()),
         ExpectedView::Created(how, revision) => ("CREATED", how, revision.to_string()),
+        ExpectedView::Number(how, number) => ("NUMBER", how, number.to_string()),
     };
     let sign = if *how == Comparison::Equal { String::new() } else { format!("{} ", how.sign()) };
     format!("IF {subject} {sign}{operand} {}", word(key))

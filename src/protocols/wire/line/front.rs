@@ -14,6 +14,9 @@ use super::leases::{begins_with_id, take_lease_id, take_time};
 use super::words::{parsed, shown, take_verb};
 use raftkv_api::quoting::{bad_arguments, take_word};
 
+const NUMBER_AS_BYTES: &str = "IF VALUE compares bytes, so 100 is less than 50; to compare whole numbers, write IF NUMBER < 50; \
+    to compare bytes, write IF BYTES < 50";
+
 #[derive(Debug, Default)]
 pub struct Modifiers {
     pub is_any: bool,
@@ -143,6 +146,17 @@ fn take_number(keyword: &str, rest: &mut &[u8]) -> Result<u64, Error> {
     parsed(word).ok_or_else(|| bad_arguments(format!("{keyword} needs a whole number, 0 or more, not {}", shown(word))))
 }
 
+fn take_signed_number(rest: &mut &[u8]) -> Result<i64, Error> {
+    let word = take_verb(rest).unwrap_or_default();
+    parsed(word).ok_or_else(|| bad_arguments(format!("IF NUMBER needs a whole number of 64 bits, not {}", shown(word))))
+}
+
+fn take_value(keyword: &str, rest: &mut &[u8]) -> Result<Expected, Error> {
+    let how = take_comparison(rest)?;
+    let missing = || bad_arguments(format!("{keyword} needs the expected value: {keyword} \"old\""));
+    Ok(Expected::Value(how, take_word(rest)?.ok_or_else(missing)?.bytes))
+}
+
 /// Takes the words after `IF`, up to the command or the key.
 pub fn take_expected(rest: &mut &[u8]) -> Result<Expected, Error> {
     let subject = take_verb(rest).unwrap_or_default();
@@ -152,14 +166,16 @@ pub fn take_expected(rest: &mut &[u8]) -> Result<Expected, Error> {
         b"VERSION" => Expected::Version(take_comparison(rest)?, take_number("IF VERSION", rest)?),
         b"REVISION" => Expected::Revision(take_comparison(rest)?, Revision(take_number("IF REVISION", rest)?)),
         b"CREATED" => Expected::Created(take_comparison(rest)?, Revision(take_number("IF CREATED", rest)?)),
-        b"VALUE" => match (take_comparison(rest)?, take_word(rest)?) {
-            (how, Some(value)) => Expected::Value(how, value.bytes),
-            (_, None) => return Err(bad_arguments("IF VALUE needs the expected value: IF VALUE \"old\"")),
+        b"NUMBER" => Expected::Number(take_comparison(rest)?, take_signed_number(rest)?),
+        b"BYTES" => take_value("IF BYTES", rest)?,
+        b"VALUE" => match take_value("IF VALUE", rest)? {
+            expected if expected.orders_number_as_bytes() => return Err(bad_arguments(NUMBER_AS_BYTES)),
+            expected => expected,
         },
         _ => {
             let wrong = shown(subject);
             return Err(bad_arguments(format!(
-                "IF takes ABSENT, EXISTS, VALUE, REVISION, VERSION or CREATED, not {wrong}"
+                "IF takes ABSENT, EXISTS, VALUE, NUMBER, BYTES, REVISION, VERSION or CREATED, not {wrong}"
             )));
         }
     })

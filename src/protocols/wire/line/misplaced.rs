@@ -37,6 +37,8 @@ const PHRASES: &[(&str, Option<&str>)] = &[
     ("xx", Some("IF EXISTS")),
     ("if value SIGN VALUE", Some("IF VALUE {}\"old\"")),
     ("ifeq VALUE", Some("IF VALUE \"old\"")),
+    ("if number SIGN NUMBER", Some("IF NUMBER {}")),
+    ("if bytes SIGN VALUE", Some("IF BYTES {}\"old\"")),
     ("if revision SIGN NUMBER", Some("IF REVISION {}")),
     ("if version SIGN NUMBER", Some("IF VERSION {}")),
     ("if created SIGN NUMBER", Some("IF CREATED {}")),

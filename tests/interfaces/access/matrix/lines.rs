@@ -42,6 +42,8 @@ const CASES: &[(&str, &str)] = &[
     ("read:a write:a", "IF EXISTS DELETE a"),
     ("read:a write:a", "IF VALUE \"1\" PUT a 1"),
     ("read:a write:a", "IF REVISION 1 PUT a 1"),
+    ("read:a write:a", "IF NUMBER < 2 PUT a 1"),
+    ("read:a write:a", "IF BYTES < 2 PUT a 1"),
     ("read:a write:a", "IF VERSION 1 PUT a 1"),
     ("read:a write:a", "IF CREATED 1 PUT a 1"),
     ("read:a write:b read:p/", "TXN\nIF EXISTS a\nPUT b 1\nELSE\nSCAN p/\nCOMMIT"),

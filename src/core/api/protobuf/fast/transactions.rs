@@ -61,6 +61,7 @@ impl Message for ConditionOn<'_> {
             Expected::Version(how, version) => (*how, 5, *version),
             Expected::Revision(how, revision) => (*how, 6, revision.0),
             Expected::Created(how, revision) => (*how, 7, revision.0),
+            Expected::Number(how, number) => (*how, 8, zigzag(*number)),
         };
         out.number(2, how as u64);
         out.present_number(field, number);
@@ -150,8 +151,10 @@ pub fn expected(fields: &mut Reader<'_>, own: impl Fn(&[u8]) -> Bytes) -> Option
         Expected::Version(how, version)
     } else if let Some(revision) = fields.present_number(6)? {
         Expected::Revision(how, Revision(revision))
+    } else if let Some(revision) = fields.present_number(7)? {
+        Expected::Created(how, Revision(revision))
     } else {
-        Expected::Created(how, Revision(fields.present_number(7)??))
+        Expected::Number(how, signed(fields.present_number(8)??))
     })
 }
 

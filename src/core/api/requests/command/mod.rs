@@ -10,10 +10,11 @@ use raftkv_base::limits::{
     COMPARISONS_ENVELOPE_VERSION, COMPARISONS_LEVEL, ENVELOPE_VERSION, ETCD_ENVELOPE_VERSION, ETCD_LEVEL,
     EXPIRED_KEYS_MAX, EXPIRY_ENVELOPE_VERSION, EXPIRY_LEVEL, KEY_LISTS_ENVELOPE_VERSION, KEY_LISTS_LEVEL,
     LOGGED_RENEWALS_ENVELOPE_VERSION, LOGGED_RENEWALS_LEVEL, MARKED_LEASES_ENVELOPE_VERSION, MARKED_LEASES_LEVEL,
-    NUMBERED_ROUTINES_ENVELOPE_VERSION, NUMBERED_ROUTINES_LEVEL, OLD_VALUE_BYTES_MAX, PAST_QUERIES_ENVELOPE_VERSION,
-    PIPELINES_ENVELOPE_VERSION, PIPELINES_LEVEL, REDIS_ENVELOPE_VERSION, REDIS_LEVEL, REDIS_PREFIX_ENVELOPE_VERSION,
-    ROUTINES_ENVELOPE_VERSION, ROUTINES_LEVEL, SESSION_OVERHEAD_BYTES, TRANSACTIONS_ENVELOPE_VERSION,
-    TRANSACTIONS_LEVEL, WRITE_ORDER_ENVELOPE_VERSION, WRITE_ORDER_LEVEL,
+    NUMBER_CONDITIONS_ENVELOPE_VERSION, NUMBER_CONDITIONS_LEVEL, NUMBERED_ROUTINES_ENVELOPE_VERSION,
+    NUMBERED_ROUTINES_LEVEL, OLD_VALUE_BYTES_MAX, PAST_QUERIES_ENVELOPE_VERSION, PIPELINES_ENVELOPE_VERSION,
+    PIPELINES_LEVEL, REDIS_ENVELOPE_VERSION, REDIS_LEVEL, REDIS_ONLY_ENVELOPE_VERSION, REDIS_ONLY_LEVEL,
+    REDIS_PREFIX_ENVELOPE_VERSION, ROUTINES_ENVELOPE_VERSION, ROUTINES_LEVEL, SESSION_OVERHEAD_BYTES,
+    TRANSACTIONS_ENVELOPE_VERSION, TRANSACTIONS_LEVEL, WRITE_ORDER_ENVELOPE_VERSION, WRITE_ORDER_LEVEL,
 };
 use raftkv_base::{LeaseId, Revision, SessionId};
 use smallvec::SmallVec;
@@ -35,6 +36,9 @@ pub struct Envelope {
     /// The leader's wall clock, in ms since 1970, or 0. It only dates the changes. The state ignores it below [`CHANGE_METADATA_LEVEL`], so
     /// an envelope of any version may have it.
     pub date_ms: u64,
+    /// Each command that may put a key comes from a client of Redis. The state ignores it below [`REDIS_ONLY_LEVEL`], so an
+    /// envelope of any version may have it.
+    pub is_from_redis: bool,
 }
 
 /// The two times of a new [`Envelope`].
@@ -42,6 +46,15 @@ pub struct Envelope {
 pub struct EntryTimes {
     pub cluster_time_ms: u64,
     pub date_ms: u64,
+}
+
+/// The fields of a new [`Envelope`] besides its commands.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct EnvelopeHead {
+    /// It must be high enough for all commands.
+    pub version: u32,
+    pub times: EntryTimes,
+    pub is_from_redis: bool,
 }
 
 impl Envelope {
@@ -63,7 +76,9 @@ impl Envelope {
             MARKED_LEASES_ENVELOPE_VERSION => MARKED_LEASES_LEVEL,
             WRITE_ORDER_ENVELOPE_VERSION => WRITE_ORDER_LEVEL,
             LOGGED_RENEWALS_ENVELOPE_VERSION => LOGGED_RENEWALS_LEVEL,
-            PIPELINES_ENVELOPE_VERSION.. => PIPELINES_LEVEL,
+            PIPELINES_ENVELOPE_VERSION => PIPELINES_LEVEL,
+            NUMBER_CONDITIONS_ENVELOPE_VERSION => NUMBER_CONDITIONS_LEVEL,
+            REDIS_ONLY_ENVELOPE_VERSION.. => REDIS_ONLY_LEVEL,
         }
     }
 
@@ -154,6 +169,9 @@ impl Command {
     #[inline]
     pub fn version(&self) -> u32 {
         let needs_etcd_level = match &self.kind {
+            CommandKind::Transaction(transaction) if transaction.compares_numbers() => {
+                return NUMBER_CONDITIONS_ENVELOPE_VERSION;
+            }
             CommandKind::Transaction(transaction) => transaction.needs_etcd_level(),
             CommandKind::Routine(routine) => return self.version_of_kind().max(routine.demands().version),
             _ => self.operations.iter().any(Operation::needs_etcd_level),

@@ -33,19 +33,31 @@ pub struct Condition {
 }
 
 /// The state that a [`Condition`] expects. The stored state is the left side of a comparison. An absent key has the version
-/// and the revisions 0, and meets no condition on its value.
+/// and the revisions 0, and meets no [`Expected::Value`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Expected {
     Exists,
     Absent,
-    /// Compares bytes, not numbers.
+    /// Compares bytes, so `9` is greater than `10`. [`Expected::Number`] compares numbers.
     Value(Comparison, Bytes),
     Version(Comparison, u64),
     /// The revision of the key's last change.
     Revision(Comparison, Revision),
     /// The revision at which the key was created.
     Created(Comparison, Revision),
+    /// Reads the value as [`Action::Add`] does, so an absent key counts as 0. A value that is no number meets no comparison.
+    Number(Comparison, i64),
+}
+
+impl Expected {
+    /// Whether it orders bytes by an operand that looks like a number. In text, `< 50` reads as a comparison of numbers, but
+    /// holds for `100`. So the interfaces with text refuse such a condition, unless it asks for bytes by name.
+    #[doc(hidden)]
+    pub fn orders_number_as_bytes(&self) -> bool {
+        let Expected::Value(Comparison::Less | Comparison::Greater, operand) = self else { return false };
+        operand.iter().any(u8::is_ascii_digit) && str::from_utf8(operand).is_ok_and(|text| text.parse::<f64>().is_ok())
+    }
 }
 
 /// The numbers are part of the disk and wire formats.
@@ -183,6 +195,10 @@ impl Transaction {
         let bytes = self.cost_bytes();
         bytes > OLD_VALUE_BYTES_MAX
             && (bytes > OLD_TRANSACTION_BYTES_MAX || values.any(|bytes| bytes > OLD_VALUE_BYTES_MAX))
+    }
+
+    pub(crate) fn compares_numbers(&self) -> bool {
+        self.conditions.iter().any(|condition| matches!(condition.expected, Expected::Number(..)))
     }
 
     pub(crate) fn has_lifetimes(&self) -> bool {

@@ -58,8 +58,8 @@ impl Links {
                 }
                 Some(FromNet::Raft { message })
             }
-            PeerFrame::Forward { id, term, caller, request, is_interleaved } => {
-                Some(FromNet::Forwarded { from, instance, id, term, caller, request, is_interleaved })
+            PeerFrame::Forward { id, term, caller, request, is_interleaved, is_from_redis } => {
+                Some(FromNet::Forwarded { from, instance, id, term, caller, request, is_interleaved, is_from_redis })
             }
             PeerFrame::ForwardReply { id, reply } => Some(FromNet::ForwardReply { from, id, reply }),
             PeerFrame::Note(note) => {

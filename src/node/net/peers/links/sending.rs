@@ -27,6 +27,7 @@ pub struct ForwardedRequest {
     pub caller: Caller,
     pub request: Request,
     pub is_interleaved: bool,
+    pub is_from_redis: bool,
 }
 
 impl Links {
@@ -68,7 +69,7 @@ impl Links {
     /// Forwards a client's request to the leader. If the request can't be sent, refuses it at once. No other node has
     /// received a refused request, so the cluster has certainly not applied it.
     pub fn on_forward(&mut self, io: &mut impl LinkIo, to: NodeId, forward: ForwardedRequest) {
-        let ForwardedRequest { id, term, caller, request, is_interleaved } = forward;
+        let ForwardedRequest { id, term, caller, request, is_interleaved, is_from_redis } = forward;
         match self.why_not_forwarded(to, &request) {
             Some((code, message)) => {
                 let reply = Reply::refused(code, message, None);
@@ -77,7 +78,12 @@ impl Links {
             None => {
                 let urgency =
                     if request.is_unnumbered_keep_alive() { self.keep_alive_urgency(to) } else { Urgency::Data };
-                self.queue_for(io, to, urgency, &PeerFrame::Forward { id, term, caller, request, is_interleaved })
+                self.queue_for(
+                    io,
+                    to,
+                    urgency,
+                    &PeerFrame::Forward { id, term, caller, request, is_interleaved, is_from_redis },
+                )
             }
         }
     }

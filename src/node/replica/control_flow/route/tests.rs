@@ -98,8 +98,14 @@ fn a_stopping_node_refuses_only_new_requests_and_still_shows_its_status() {
 
 #[test]
 fn only_the_leader_of_its_term_serves_a_forwarded_request() {
-    let peer =
-        Recipient::Peer { from: node(3), id: 1, caller: Default::default(), proves_lead: false, is_interleaved: false };
+    let peer = Recipient::Peer {
+        from: node(3),
+        id: 1,
+        caller: Default::default(),
+        proves_lead: false,
+        is_interleaved: false,
+        is_from_redis: false,
+    };
     let too_late = "Serve Serve no_leader no_leader no_leader bad_arguments bad_arguments";
     for (rig, term, expected) in [
         (leader(), 2, "Serve Serve Serve Serve Serve bad_arguments bad_arguments"),

@@ -56,7 +56,15 @@ pub fn request_empty_entry(turn: &mut TurnContext, forwarder: &mut Forwarder, ef
         (term, Some(to)) if to != turn.cluster.id() => {
             // No message asks for a no-op entry, but each transaction goes through the log.
             let (id, request) = (forwarder.new_forward_id(), Request::Transaction(Arc::default()));
-            effects.net.push(ToNet::Forward { to, id, term, caller: Caller::NODE, request, is_interleaved: false });
+            effects.net.push(ToNet::Forward {
+                to,
+                id,
+                term,
+                caller: Caller::NODE,
+                request,
+                is_interleaved: false,
+                is_from_redis: false,
+            });
         }
         _ => {
             turn.cluster.raft_mut().step(

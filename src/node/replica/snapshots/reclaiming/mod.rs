@@ -247,6 +247,7 @@ impl SpaceReclaimer {
                 caller: Caller::NODE,
                 request: Request::Storage,
                 is_interleaved: false,
+                is_from_redis: false,
             });
             self.phase = Phase::AskingLeader { usage, question: (leader, id), deadline: turn.now + REPLY_WAIT_MAX };
         } else {

@@ -6,6 +6,7 @@ use raftkv_base::LogIndex;
 use raftkv_raft::ProposeRefused;
 
 use crate::cluster::availability::no_space_reply;
+use crate::cluster::levels::level_in_log;
 use crate::context::TurnContext;
 use crate::effects::Effects;
 use crate::reads::interleaved::InterleavedReads;
@@ -109,12 +110,13 @@ impl WriteBatch<'_> {
         effects: &mut Effects,
     ) -> Option<LogIndex> {
         let times = turn.entry_times();
+        let level = level_in_log(&turn.cluster);
         let mut last = None;
         let mut rest = self.proposer.queue.drain(..self.len);
         while rest.len() > 0 {
             let count = fitting_into_entry(rest.as_slice());
             let in_entry = &rest.as_slice()[..count];
-            let data = encode_entry(times, in_entry);
+            let data = encode_entry(level, times, in_entry);
             let repeatable = RepeatableWrite::new(times, in_entry, &data);
             if let Some(attempt) = repeatable.as_ref().and_then(|retry| writes.find_attempt(retry)) {
                 let retry = rest.next().expect("the entry has one write");

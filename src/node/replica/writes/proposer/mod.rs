@@ -113,9 +113,9 @@ mod tests {
     use bytes::Bytes;
     use raftkv_api::access::Caller;
     use raftkv_api::protobuf::decode_envelope;
-    use raftkv_api::{Action, EntryTimes, ErrorCode, KeyRange, Operation, Reply, WriteId};
+    use raftkv_api::{Action, EntryTimes, ErrorCode, KeyRange, Operation, Reply, WriteGroup, WriteId};
     use raftkv_base::SessionId;
-    use raftkv_base::limits::{ENTRY_DATA_BYTES_MAX, WRITES_MAX};
+    use raftkv_base::limits::{ENTRY_DATA_BYTES_MAX, REDIS_ONLY_LEVEL, WRITES_MAX};
     use raftkv_interthread::events::ToNet;
 
     use super::*;
@@ -143,7 +143,7 @@ mod tests {
     }
 
     fn data(entry: &[Proposal]) -> Bytes {
-        encode_entry(EntryTimes { cluster_time_ms: 7, date_ms: 9 }, entry)
+        encode_entry(REDIS_ONLY_LEVEL, EntryTimes { cluster_time_ms: 7, date_ms: 9 }, entry)
     }
 
     fn commands(entry: &[Proposal]) -> Vec<Command> {
@@ -158,6 +158,28 @@ mod tests {
             add(&mut proposer, Term(1), client(0), write);
         }
         assert_eq!(Vec::from_iter(take_entries(&mut proposer).iter().map(Vec::len)), [2, 1, 1, 2]);
+    }
+
+    #[test]
+    fn an_entry_is_from_redis_only_if_no_other_client_may_put_a_key() {
+        let redis = Recipient::Script { number: 1, caller: Caller::ANONYMOUS };
+        let delete = || Request::Write(Operation::Delete { key: "k".into() });
+        let group = |writes: [Request; 2]| {
+            let mut group = WriteGroup::default();
+            writes.into_iter().for_each(|write| group.push(write).unwrap());
+            Request::WriteGroup(Box::new(group))
+        };
+        for (other, is_from_redis) in [
+            (delete(), true),
+            (Request::OpenSession, true),
+            (group([delete(), delete()]), true),
+            (put(1), false),
+            (group([delete(), put(1)]), false),
+            (Action::add("k", 1).into_request(Vec::new()), false),
+        ] {
+            let entry = [Proposal::new(Term(1), redis, put(1)), Proposal::new(Term(1), client(1), other.clone())];
+            assert_eq!(decode_envelope(data(&entry)).unwrap().is_from_redis, is_from_redis, "{other:?}");
+        }
     }
 
     #[test]

@@ -20,8 +20,8 @@ use std::ops::ControlFlow;
 use raftkv_api::{CommandKind, Envelope, ErrorCode, LeaseCommand, Reply};
 use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{
-    ACCESS_LEVEL, COMPARISONS_LEVEL, ETCD_LEVEL, EXPIRY_LEVEL, KEY_LISTS_LEVEL, REDIS_LEVEL, ROUTINES_LEVEL,
-    SESSION_BASE_MAX, TRANSACTIONS_LEVEL,
+    ACCESS_LEVEL, COMPARISONS_LEVEL, ETCD_LEVEL, EXPIRY_LEVEL, KEY_LISTS_LEVEL, NUMBER_CONDITIONS_LEVEL, REDIS_LEVEL,
+    ROUTINES_LEVEL, SESSION_BASE_MAX, TRANSACTIONS_LEVEL,
 };
 use raftkv_base::{SessionId, Space};
 
@@ -152,6 +152,7 @@ impl Levels {
         }
         // From the highest level down.
         match self.needed {
+            NUMBER_CONDITIONS_LEVEL.. => "conditions on numbers, and flushes without a prefix or --redis-flush all,",
             COMPARISONS_LEVEL.. => "writes that compare more than 4096 keys or 64 MiB",
             KEY_LISTS_LEVEL.. => "deletes of more than 4096 named keys",
             REDIS_LEVEL.. => "Redis's scripts, databases, channels and prefix",

@@ -116,6 +116,7 @@ pub fn more(more: &MoreSettings) -> Result<(), SettingsError> {
         audit_sink: _,
         audit_scope: _,
         interpreter: _,
+        redis_flushes_all: _,
         option_names: _,
         tls: _,
         split_tls: _,

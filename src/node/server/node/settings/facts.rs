@@ -30,6 +30,7 @@ pub fn settings_of(tuning: &Tuning, more: &MoreSettings) -> Vec<Fact> {
         audit_sink: _,
         audit_scope: _,
         interpreter: _,
+        redis_flushes_all: _,
         option_names: _,
         snapshot_log_bytes_min,
         data_bytes_max,

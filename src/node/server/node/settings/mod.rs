@@ -176,6 +176,8 @@ pub struct MoreSettings {
     /// Runs Redis's scripts. `None`: the node refuses them.
     #[doc(hidden)]
     pub interpreter: Option<NewInterpreter>,
+    /// Lets Redis's `FLUSHDB` and `FLUSHALL` delete the keys of other protocols too. Give all nodes the same value.
+    pub redis_flushes_all: bool,
     /// The names by which the log and the errors of a start call the options.
     #[doc(hidden)]
     pub option_names: OptionNames,
@@ -212,6 +214,7 @@ impl Default for MoreSettings {
             audit_sink: None,
             audit_scope: AuditScope::Nothing,
             interpreter: None,
+            redis_flushes_all: false,
             option_names: OptionNames::OF_NODE,
             tls_mode: TlsMode::Required,
         }

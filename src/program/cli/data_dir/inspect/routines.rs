@@ -97,6 +97,7 @@ fn condition(condition: &RoutineCondition) -> String {
         RoutineCondition::Lists { range, hash } => format!("IF KEYS {hash:016x} {}", bounds(range)),
         RoutineCondition::Counts { range, keys } => format!("IF COUNT {keys} {}", bounds(range)),
         RoutineCondition::RedisPrefix(prefix) => format!("IF PREFIX OF REDIS {}", word(prefix)),
+        RoutineCondition::RedisOnly => "IF ONLY KEYS OF REDIS".to_string(),
         RoutineCondition::PreviousHeld => "IF PREVIOUS ROUTINE HELD".to_string(),
         RoutineCondition::Each { range, how, attribute } => {
             let (subject, operand) = match attribute {

@@ -254,7 +254,7 @@ impl Collector<'_> {
                 BackupItem::Lease(lease) => {
                     self.lifetimes.lease_deadlines_ms.insert(lease.id, lease.deadline_ms);
                 }
-                BackupItem::Access => {}
+                BackupItem::Access | BackupItem::RedisOnly => {}
             },
         }
         Ok(())

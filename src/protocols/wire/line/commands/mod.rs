@@ -45,7 +45,7 @@ WATCH [prefix] [FROM revision]
 Words in front of a command, which can be combined:
 TTL 30s, LEASE id   before PUT: the key is deleted after this time, or with this lease
 PREVIOUS            before WATCH: a line with WAS and the old value comes before each change
-IF ABSENT, IF EXISTS, IF VALUE \"old\", IF REVISION n, IF VERSION n, IF CREATED n
+IF ABSENT, IF EXISTS, IF VALUE \"old\", IF NUMBER < n, IF BYTES < \"text\", IF REVISION n, IF VERSION n, IF CREATED n
                     before PUT, DELETE or ADD: answers (unmet) unless the key is in this state
 @id:number          before a write or TXN: applies it once, however often it is sent
 AT revision         before a read: reads the past
