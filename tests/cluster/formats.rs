@@ -306,8 +306,14 @@ fn directories_of_format_8_open_with_their_compaction_their_addresses_and_the_le
     };
     let with_http = |cluster: &mut Processes| {
         cluster.add_options(1, &["--http", &http]);
-        // With new peers, the node would take its directory for a copy, and hide the stored URLs.
-        cluster.without_peers = Some(1);
+        // With new peers in its options, a node would take its directory for a copy, and hide the stored URLs.
+        for (node, peers) in [(1, [2, 3]), (3, [1, 2])] {
+            let mut named = peers.map(|peer| cluster.address(peer)).to_vec();
+            named.sort();
+            std::fs::create_dir_all(cluster.data_dir(node)).unwrap();
+            let disk = raftkv::disk::RealDisk::open(cluster.data_dir(node)).unwrap();
+            raftkv::disk::AddressRecord { named, inherited: Vec::new() }.write(&disk).unwrap();
+        }
     };
     open_prepared(nodes, [15, 23], with_http, |cluster| {
         assert_eq!(cluster.client().get("large").unwrap().unwrap().value.len(), 1_400_000);

@@ -80,7 +80,7 @@ fn check_copy_stays_apart(suffixes: &[&str]) {
         assert!(!told.contains(SHOP), "{told}");
         original.expect("raftkv get price --timeout-ms 60000", 0, "real");
 
-        // The log now lists node 3 at its new address, and node 1 still at that of the original.
+        // Node 1 has never announced its new address.
         assert_eq!(copy.cluster.stop(3), Some(0));
         let attempt = format!("no link to node 1 at kv-1.{COPY}");
         let attempts = copy.cluster.log(3).matches(&attempt).count();
@@ -94,6 +94,26 @@ fn check_copy_stays_apart(suffixes: &[&str]) {
         eventually("the copy lists its own members", moved);
         copy.cluster.converge();
         copy.expect("raftkv get price", 0, "test");
+    });
+}
+
+/// The new node reads the original's addresses in the first entries of the log.
+#[test]
+fn a_node_that_joins_a_copy_stays_away_from_the_original_also_after_a_restart() {
+    with_copy(&[], |original, copy| {
+        [2, 3].into_iter().for_each(|node| copy.cluster.spawn(node));
+        copy.succeed("raftkv put price test --timeout-ms 60000");
+        let joiner = copy.cluster.add_joining(2);
+        copy.cluster.add_options(joiner, &["--log-level", "debug"]);
+        let attempt = format!("no link to node 1 at kv-1.{COPY}");
+        for _ in 0..2 {
+            let attempts = copy.cluster.log(joiner).matches(&attempt).count();
+            copy.cluster.spawn(joiner);
+            copy.cluster.await_log(joiner, &attempt, attempts + 3);
+            assert_eq!(copy.cluster.stop(joiner), Some(0));
+        }
+        assert!(!copy.cluster.log(joiner).contains(&format!("link to node 1 at kv-1.{SHOP}")));
+        assert!(!original.cluster.log(1).contains("node 4"));
     });
 }
 

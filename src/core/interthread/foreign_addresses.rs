@@ -4,20 +4,25 @@
 //! tell the two clusters apart. An address is *foreign* in two cases:
 //!
 //! - It lacks the [`PeerSuffix`] of the options.
-//! - It is *inherited*: the log has listed it when the node started elsewhere, with options that named only other peers.
+//! - It is *inherited*: the log has listed it when a node started elsewhere, with options that named none of the listed peers.
 //!
-//! The node dials no foreign address, and names [another one](ForeignAddresses::address_of) to its clients.
+//! The node dials no foreign address, and names a [stand-in](ForeignAddresses::address_of) to its clients. The nodes of a copy pass
+//! the inherited addresses on, because a new or lagging node finds them only later in the log. The leader replaces them in the log by their
+//! stand-ins, before it notes any other move.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use raftkv_base::{NodeId, is_same_address};
+use raftkv_base::{NodeId, is_dialable, is_same_address};
 
 use crate::peer_suffix::PeerSuffix;
 
 /// No name with this end resolves (RFC 2606).
 const INVALID_DOMAIN: &str = "invalid";
+
+/// Most inherited addresses. A cluster has fewer members. Reached: the node ignores further ones.
+const INHERITED_MAX: usize = 256;
 
 /// A member, and one of its addresses.
 pub type MemberAddress = (NodeId, Arc<str>);
@@ -38,9 +43,19 @@ impl ForeignAddresses {
         ForeignAddresses { suffix, inherited: Arc::default(), given }
     }
 
-    /// Call this before any thread of the node runs.
-    pub fn set_inherited(&self, addresses: Vec<MemberAddress>) {
-        *self.inherited.lock() = addresses;
+    /// Adds inherited addresses, except those that the options name.
+    pub fn inherit(&self, addresses: impl IntoIterator<Item = MemberAddress>) {
+        let mut inherited = self.inherited.lock();
+        for pair @ (member, address) in &Vec::from_iter(addresses) {
+            let is_given = self.given(*member).is_some_and(|given| is_same_address(given, address));
+            if !is_given && is_dialable(address) && !inherited.contains(pair) && inherited.len() < INHERITED_MAX {
+                inherited.push(pair.clone());
+            }
+        }
+    }
+
+    pub fn inherited(&self) -> Vec<MemberAddress> {
+        self.inherited.lock().clone()
     }
 
     /// `member` has connected, and runs at `address`. Only a member of this node's own cluster can have learned where this node runs.
@@ -105,7 +120,8 @@ mod tests {
     #[test]
     fn an_inherited_address_is_foreign_until_its_member_connects_from_there() {
         let foreign = ForeignAddresses::new(None, [(node(1), "copy:1".into())]);
-        foreign.set_inherited(vec![(node(1), "shop:1".into()), (node(2), "shop:2".into())]);
+        foreign.inherit([(node(1), "shop:1".into()), (node(1), "copy:1".into()), (node(2), "shop:2".into())]);
+        assert!(!foreign.contains(node(1), "copy:1"), "the options count more than a peer's word");
         assert_eq!(&*foreign.address_of(node(1), &"shop:1".into()), "copy:1");
         assert_eq!(&*foreign.address_of(node(2), &"shop:2".into()), "unknown-2.invalid:2");
         assert!(!foreign.contains(node(4), "shop:2"), "a new member may take over the machine");

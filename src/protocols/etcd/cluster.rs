@@ -66,7 +66,7 @@ fn http_url(id: NodeId, cx: &Context<'_>) -> Option<String> {
     let foreign = cx.node.foreign_addresses();
     let is_own = |url: &String| match foreign.suffix() {
         Some(suffix) => suffix.covers_url(url),
-        None => cx.node.members().get(id).is_none_or(|member| !foreign.contains(id, &member.address)),
+        None => foreign.inherited().iter().all(|(member, _)| *member != id),
     };
     cx.node.url_of(id).or_else(|| stored_url().filter(is_own)).filter(|url| !url.is_empty())
 }

@@ -27,7 +27,7 @@ use crate::subscribers::CountReport;
 // its limit, too.
 const _: () = assert!(APPEND_BYTES_MAX / ENTRY_OVERHEAD_BYTES < APPEND_ENTRIES_MAX);
 
-/// Most addresses in [`PeerFrame::Reached`]. A node has fewer peers, also while the members change.
+/// Most addresses in each list of [`PeerFrame::Reached`]. A node has fewer peers, also while the members change.
 pub const REACHED_PEERS_MAX: usize = 32;
 
 /// A frame in either direction.
@@ -49,8 +49,11 @@ pub enum PeerFrame {
         id: u64,
         reply: Reply,
     },
-    /// The addresses at which the sender reaches its peers.
-    Reached(Vec<(NodeId, Arc<str>)>),
+    /// The addresses at which the sender reaches its peers, and those that its log has inherited from another cluster.
+    Reached {
+        peers: Vec<(NodeId, Arc<str>)>,
+        inherited: Vec<(NodeId, Arc<str>)>,
+    },
     Note(PeerNote),
     /// The numbers of the sender's subscribers.
     Subscribers(CountReport),
@@ -84,10 +87,11 @@ pub fn encode_peer(frame: &PeerFrame, out: &mut BytesMut) {
         }
         PeerFrame::Note(note) => put_peer_frame(&message(Frame::Note(slow::note_to_proto(note))), out),
         PeerFrame::Subscribers(report) => put_peer_frame(&message(Frame::Subscribers(report.encode())), out),
-        PeerFrame::Reached(peers) => {
-            let peers =
-                peers.iter().map(|(id, address)| proto::ReachedPeer { id: id.get(), address: address.to_string() });
-            put_peer_frame(&message(Frame::Reached(proto::ReachedPeers { peers: peers.collect() })), out);
+        PeerFrame::Reached { peers, inherited } => {
+            let to_proto =
+                |(id, address): &(NodeId, Arc<str>)| proto::ReachedPeer { id: id.get(), address: address.to_string() };
+            let [peers, inherited] = [peers, inherited].map(|list| list.iter().map(to_proto).collect());
+            put_peer_frame(&message(Frame::Reached(proto::ReachedPeers { peers, inherited })), out);
         }
     }
 }
@@ -149,10 +153,12 @@ pub fn decode_peer(frame: Bytes, from: NodeId, to: NodeId, instance: InstanceId)
             .map(PeerFrame::Subscribers)
             .ok_or_else(|| BadFrame::new("malformed numbers of subscribers")),
         Frame::Note(note) => slow::note_from_proto(note).map(PeerFrame::Note),
-        Frame::Reached(proto::ReachedPeers { peers }) => {
-            let peers =
-                peers.into_iter().map(|peer| Ok((convert::node_id("a peer's id", peer.id)?, peer.address.into())));
-            peers.collect::<Result<_, BadFrame>>().map(PeerFrame::Reached)
+        Frame::Reached(proto::ReachedPeers { peers, inherited }) => {
+            let from_proto =
+                |peer: proto::ReachedPeer| Ok((convert::node_id("a peer's id", peer.id)?, peer.address.into()));
+            let [peers, inherited] =
+                [peers, inherited].map(|list| list.into_iter().map(from_proto).collect::<Result<_, BadFrame>>());
+            Ok(PeerFrame::Reached { peers: peers?, inherited: inherited? })
         }
     }
 }
@@ -171,7 +177,10 @@ fn check_element_counts(frame: &[u8]) -> Result<(), BadFrame> {
         Bound { path: &[14, 2], elements: "absent entries", max: REFILL_ENTRIES_MAX },
     ];
     check_counts(frame, CONSENSUS, bounds).map_err(|many| BadFrame::new(format!("a message of {many}")))?;
-    let addresses = [Bound { path: &[1], elements: "addresses", max: REACHED_PEERS_MAX }];
+    let addresses = [
+        Bound { path: &[1], elements: "addresses", max: REACHED_PEERS_MAX },
+        Bound { path: &[2], elements: "inherited addresses", max: REACHED_PEERS_MAX },
+    ];
     check_counts(frame, REACHED, addresses).map_err(|many| BadFrame::new(format!("a message of {many}")))?;
     let notes = [
         Bound { path: &[1, 2], elements: "incidents", max: NOTE_INCIDENTS_MAX },

@@ -81,7 +81,11 @@ pub fn peer_frame(random: &mut Random) -> PeerFrame {
             is_interleaved: random.below(2) == 0,
             is_from_redis: random.below(2) == 0,
         },
-        4 => PeerFrame::Reached(several(random, |random| (any_node(random), text(random).into()))),
+        4 => {
+            let [peers, inherited] =
+                [(); 2].map(|()| several(random, |random| (any_node(random), text(random).into())));
+            PeerFrame::Reached { peers, inherited }
+        }
         2 | 3 => PeerFrame::ForwardReply { id: random.next(), reply: reply(random) },
         _ => PeerFrame::Raft(message(random)),
     }

@@ -1972,6 +1972,9 @@ pub struct Traced {
 pub struct ReachedPeers {
     #[prost(message, repeated, tag = "1")]
     pub peers: ::prost::alloc::vec::Vec<ReachedPeer>,
+    /// Addresses in the log that belong to the cluster from which the sender's data were copied. The receiver must not dial them.
+    #[prost(message, repeated, tag = "2")]
+    pub inherited: ::prost::alloc::vec::Vec<ReachedPeer>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReachedPeer {

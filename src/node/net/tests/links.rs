@@ -416,7 +416,10 @@ fn a_delayed_hello_leaves_the_later_connection_of_its_process_alone() {
 fn a_node_dials_the_address_that_a_peer_passes_on() {
     let (node, moved) = (alone_with_peers(quick()), listener());
     let (mut peer, _) = node.greet(&node.hello_from(2));
-    peer.says(&PeerFrame::Reached(vec![(node_id(3), moved.local_addr().unwrap().to_string().into())]));
+    peer.says(&PeerFrame::Reached {
+        peers: vec![(node_id(3), moved.local_addr().unwrap().to_string().into())],
+        inherited: Vec::new(),
+    });
     // Node 3 can't announce itself, because it has a wrong address for node 1.
     let nowhere = listener().local_addr().unwrap();
     let _three = Node::start(config(3, moved, &[(1, nowhere), (2, nowhere)], quick()));
@@ -428,7 +431,7 @@ fn a_link_stays_when_the_log_notes_the_address_that_it_leads_to() {
     let (node, moved) = (alone_with_peers(quick()), listener());
     let address = moved.local_addr().unwrap().to_string();
     let (mut peer, _) = node.greet(&node.hello_from(2));
-    peer.says(&PeerFrame::Reached(vec![(node_id(3), address.as_str().into())]));
+    peer.says(&PeerFrame::Reached { peers: vec![(node_id(3), address.as_str().into())], inherited: Vec::new() });
     let silent = listener();
     let nowhere = silent.local_addr().unwrap();
     let three = Node::start(config(3, moved, &[(1, nowhere), (2, nowhere)], quick()));

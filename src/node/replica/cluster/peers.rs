@@ -126,6 +126,14 @@ impl Peers {
         self.foreign.address_of(member.id, self.members.get(&member.id).map_or(&member.address, PeerLink::address))
     }
 
+    /// The peers that the log lists at an inherited address, each with the address that stands in for it.
+    pub fn with_inherited_address(&self) -> impl Iterator<Item = (NodeId, &Arc<str>)> {
+        let has_stand_in = |(id, link): &(&NodeId, &PeerLink)| {
+            link.address != link.listed && self.foreign.is_inherited(**id, &link.listed)
+        };
+        self.members.iter().filter(has_stand_in).map(|(id, link)| (*id, &link.address))
+    }
+
     pub fn get(&self, peer: &NodeId) -> Option<&PeerLink> {
         self.members.get(peer)
     }

@@ -135,7 +135,9 @@ pub fn next_step(turn: &TurnContext, budget: &DataBudget) -> Option<Members> {
         .iter()
         .filter(|(id, peer)| peer.has_moved() && peer.is_steady(turn.now, MOVED_AFTER) && is_member(**id));
     let own = has_moved(cluster, &members).then_some((cluster.id(), cluster.own_address()));
-    let announced = reached.map(|(id, peer)| (*id, peer.address())).chain(own);
+    // The inherited addresses go first, so a log that has noted a move leads to no other cluster any more.
+    let announced =
+        cluster.peers().with_inherited_address().chain(reached.map(|(id, peer)| (*id, peer.address()))).chain(own);
     // Only an operator changes peer URLs. The member runs at its old address until its restart.
     let mut addresses = announced.filter(|(id, _)| !members.profiles.contains_key(id));
     addresses.find_map(|(id, address)| moved(&members, id, address, &vacated(turn)).ok().flatten())

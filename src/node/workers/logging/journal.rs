@@ -52,7 +52,9 @@ impl OperatorLog {
             }
             FromNet::Moved { peer, address, .. } => {
                 let before = replica.peer_address(*peer).unwrap_or("an unknown address");
-                log::info!(target: LOG_TARGET, "node {peer} has moved from {before} to {address}");
+                if before != &**address {
+                    log::info!(target: LOG_TARGET, "node {peer} has moved from {before} to {address}");
+                }
                 return;
             }
             _ => return,

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use raftkv_api::CloseReason;
 use raftkv_api::incident::PeerNote;
 use raftkv_base::guard::{Guard, mutant};
+use raftkv_base::is_same_address;
 use raftkv_base::{InstanceId, Moment, NodeId};
 use raftkv_interthread::events::{ConnectionId, FromNet};
 use raftkv_raft::Body;
 use raftkv_wire::PeerFrame;
 
 use super::arrival::{InputEnd, REPORT_INTERVAL};
-use super::{LinkIo, Links};
+use super::{Link, LinkIo, Links};
 use crate::peers::duplicates::DuplicateDetector;
 
 impl Links {
@@ -66,7 +67,8 @@ impl Links {
                 self.measure_round_trip(io, from, &note);
                 Some(FromNet::Told { from, note })
             }
-            PeerFrame::Reached(peers) => {
+            PeerFrame::Reached { peers, inherited } => {
+                self.on_inherited(inherited);
                 self.on_reached(peers);
                 None
             }
@@ -96,6 +98,18 @@ impl Links {
         {
             link.counters.round_trips.record(io.clock().since(echo));
         }
+    }
+
+    /// Takes over the addresses that a peer has inherited. They arrive before the peer's first entries, which may list them. An address at
+    /// which this node already has a link belongs to its cluster.
+    fn on_inherited(&self, inherited: Vec<(NodeId, Arc<str>)>) {
+        let is_linked = |member: &NodeId, address: &str| {
+            let sender = self.inbound.get(member).map(|inbound| &inbound.process);
+            let reached = self.links.get(member).and_then(Link::reached);
+            sender.into_iter().chain(reached).any(|process| is_same_address(&process.address, address))
+        };
+        let unlinked = inherited.into_iter().filter(|(member, address)| !is_linked(member, address));
+        self.shared.foreign_addresses.inherit(unlinked);
     }
 
     /// Notes the addresses at which another node reaches its peers.

@@ -241,7 +241,8 @@ impl Links {
     pub(super) fn relay_addresses(&mut self, io: &mut impl LinkIo) {
         let reached =
             self.links.iter().filter(|(_, link)| link.is_up()).map(|(id, link)| (*id, link.dialed_address.clone()));
-        let frame = PeerFrame::Reached(reached.take(REACHED_PEERS_MAX).collect());
+        let inherited = self.shared.foreign_addresses.inherited().into_iter().take(REACHED_PEERS_MAX).collect();
+        let frame = PeerFrame::Reached { peers: reached.take(REACHED_PEERS_MAX).collect(), inherited };
         let receivers = self.links.iter().filter(|(_, link)| link.up().is_some_and(|up| up.takes_addresses));
         for to in receivers.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.queue_for(io, to, Urgency::Control, &frame);

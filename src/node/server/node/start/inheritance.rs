@@ -1,15 +1,15 @@
 //! Decides at a start which addresses in the log are [inherited](raftkv_interthread::foreign_addresses) from another cluster.
 //!
-//! A node *starts apart* if it has another address than its log lists, and if its options have changed to name only peers that the log
-//! does not list either. Its directory is then a copy, or its whole cluster has moved. In both cases, it has no use for the addresses in its log.
+//! A node *starts apart* if it has another address than its log lists, and if its options name none of the listed peers. Its directory is
+//! then a copy, or its whole cluster has moved. In both cases, it has no use for the addresses in its log.
 //!
 //! Unchanged options prove nothing, because operators need not update them after a peer has moved. So the directory records them. It also
-//! records the inherited addresses, because the log of a copy soon lists this node's new address, but not that of a peer that is down.
+//! records the inherited addresses, because older entries of the log keep them, and a new member reads these entries.
 
 use std::io;
 use std::sync::Arc;
 
-use raftkv_base::{Member, Members, is_same_address};
+use raftkv_base::{Members, is_same_address};
 use raftkv_disk::{AddressRecord, Disk, may_write_again};
 use raftkv_interthread::foreign_addresses::MemberAddress;
 
@@ -25,15 +25,28 @@ pub(super) fn given(settings: &Settings, more: &MoreSettings) -> Vec<MemberAddre
 }
 
 /// Returns the inherited addresses among those of the `members` in the log, and records them for the next start.
-pub(super) fn settle(
+pub(super) fn find_and_record(
     settings: &Settings,
     more: &MoreSettings,
     members: Option<&Members>,
     disk: &dyn Disk,
 ) -> io::Result<Vec<MemberAddress>> {
     let before = AddressRecord::read(disk)?;
-    let inherited = members.map(|members| inherited(settings, more, members, before.as_ref())).unwrap_or_default();
-    let record = AddressRecord { named: named_peers(settings, more), inherited };
+    let named = named_peers(settings, more);
+    let mut inherited = before.as_ref().map(|before| before.inherited.clone()).unwrap_or_default();
+    if let Some(members) = members {
+        let listed = listed_addresses(settings, more, members);
+        let has_moved = members.get(settings.id).is_some_and(|own| !members.lists_at(own, &settings.advertise));
+        if !has_moved {
+            // The leader has replaced the inherited addresses before it noted this node's move. So these members have returned.
+            inherited.retain(|address| !listed.contains(address));
+        } else if has_own_options(more, &named, before.as_ref()) && is_apart(settings, &named, &listed) {
+            inherited.retain(|address| !listed.contains(address));
+            inherited.splice(..0, listed);
+        }
+    }
+    inherited.retain(|(_, address)| !is_among(address, &named) && !is_same_address(address, &settings.advertise));
+    let record = AddressRecord { named, inherited };
     if before.as_ref() != Some(&record) {
         // After a refusal by a full disk, the next start draws the same conclusion from the former record.
         record.write(disk).or_else(|error| if may_write_again(&error) { Ok(()) } else { Err(error) })?;
@@ -54,42 +67,39 @@ fn named_peers(settings: &Settings, more: &MoreSettings) -> Vec<String> {
     named
 }
 
-fn inherited(
-    settings: &Settings,
-    more: &MoreSettings,
-    members: &Members,
-    before: Option<&AddressRecord>,
-) -> Vec<MemberAddress> {
-    let named = named_peers(settings, more);
-    let is_named = |(_, listed): &MemberAddress| named.iter().any(|address| is_same_address(address, listed));
-    // A named member keeps the address in its log, whatever its flags say.
-    let may_inherit = |member: &&Member| member.id != settings.id || more.named_member.is_none();
+/// A named member keeps the address in its log, whatever its flags say. So it never inherits its own.
+fn listed_addresses(settings: &Settings, more: &MoreSettings, members: &Members) -> Vec<MemberAddress> {
     let mut listed: Vec<MemberAddress> = Vec::new();
-    for member in members.all().filter(may_inherit) {
+    for member in members.all().filter(|member| member.id != settings.id || more.named_member.is_none()) {
         listed.push((member.id, Arc::clone(&member.address)));
         listed.extend(members.peer_urls(member.id).iter().map(|url| (member.id, url.address.as_str().into())));
     }
     listed.sort();
     listed.dedup();
-
-    let has_moved = members.get(settings.id).is_some_and(|own| !members.lists_at(own, &settings.advertise));
-    let has_new_options = match before {
-        Some(before) => before.named != named && !named.is_empty(),
-        // An older version has recorded nothing. Addresses in `--join`, and etcd's flags, often differ from the log for good.
-        None => more.named_member.is_none() && !settings.peers.is_empty(),
-    };
-    if has_moved && has_new_options && !listed.iter().any(is_named) {
-        return listed;
-    }
-    let is_own = |(id, address): &MemberAddress| *id == settings.id && is_same_address(address, &settings.advertise);
-    let was_inherited = |address: &MemberAddress| before.is_some_and(|before| before.inherited.contains(address));
-    listed.retain(|address| was_inherited(address) && !is_named(address) && !is_own(address));
     listed
+}
+
+/// Whether the `named` peers tell where the operator expects this node's cluster now. Options without any peer don't confirm the log.
+fn has_own_options(more: &MoreSettings, named: &[String], before: Option<&AddressRecord>) -> bool {
+    let have_changed = before.map(|before| before.named != named);
+    if more.named_member.is_some() {
+        // etcd ignores these flags after the first start, so they may be outdated on all members.
+        return have_changed == Some(true) && !named.is_empty();
+    }
+    have_changed != Some(false) || named.is_empty()
+}
+
+fn is_apart(settings: &Settings, named: &[String], listed: &[MemberAddress]) -> bool {
+    listed.iter().any(|(id, _)| *id != settings.id) && !listed.iter().any(|(_, address)| is_among(address, named))
+}
+
+fn is_among(address: &str, named: &[String]) -> bool {
+    named.iter().any(|other| is_same_address(other, address))
 }
 
 #[cfg(test)]
 mod tests {
-    use raftkv_base::{ClusterId, NodeId};
+    use raftkv_base::{ClusterId, Member, NodeId};
     use raftkv_disk::MemoryDisk;
 
     use super::*;
@@ -104,7 +114,7 @@ mod tests {
         let more = MoreSettings { join: join.iter().map(ToString::to_string).collect(), ..MoreSettings::default() };
         let voters = ids().zip(log).map(|(id, address)| Member { id, instance: None, address: address.into() });
         let members = Members::new(ClusterId(1), voters.collect());
-        let inherited = settle(&settings, &more, Some(&members), &*disk.attach()).unwrap();
+        let inherited = find_and_record(&settings, &more, Some(&members), &*disk.attach()).unwrap();
         inherited.iter().map(|(_, address)| address.to_string()).collect()
     }
 
@@ -114,36 +124,47 @@ mod tests {
         disk
     }
 
+    const COPY: [&str; 3] = ["x:1", "y:1", "z:1"];
+
     #[test]
-    fn a_copy_inherits_all_addresses_until_its_log_or_its_options_name_others() {
-        let copy = ["x:1", "y:1", "z:1"];
+    fn a_copy_keeps_the_inherited_addresses_until_a_member_returns_there() {
         for disk in [original(), MemoryDisk::new()] {
-            assert_eq!(start(&disk, &copy, &["b:1"], ORIGINAL), ORIGINAL);
-            assert_eq!(start(&disk, &copy, &[], ["x:1", "y:1", "c:1"]), ["c:1"], "node 3 of the copy has never run");
-            assert!(start(&disk, &["x:1", "y:1", "c:1"], &[], ["x:1", "y:1", "c:1"]).is_empty());
+            assert_eq!(start(&disk, &COPY, &["b:1"], ORIGINAL), ORIGINAL);
+            assert_eq!(start(&disk, &COPY, &[], ORIGINAL), ORIGINAL, "the options have not changed again");
+            assert_eq!(start(&disk, &COPY, &[], COPY), ORIGINAL);
+            assert_eq!(start(&disk, &COPY, &[], ["x:1", "y:1", "c:1"]), ["a:1", "b:1"]);
+            assert_eq!(start(&disk, &["x:1", "b:1"], &[], COPY), ["a:1"]);
         }
     }
 
     #[test]
     fn a_copy_also_inherits_the_members_that_its_options_omit() {
-        assert_eq!(start(&original(), &["x:1", "y:1"], &[], ORIGINAL), ORIGINAL);
-        assert_eq!(start(&original(), &["x:1"], &["y:1"], ORIGINAL), ORIGINAL);
+        for (options, join) in [(&["x:1", "y:1"][..], &[][..]), (&["x:1"], &["y:1"]), (&["x:1"], &[])] {
+            assert_eq!(start(&original(), options, join, ORIGINAL), ORIGINAL);
+            assert_eq!(
+                start(&MemoryDisk::new(), options, join, ORIGINAL),
+                ORIGINAL,
+                "an older version records nothing"
+            );
+        }
+        let founder = MemoryDisk::new();
+        start(&founder, &["a:1"], &[], ORIGINAL);
+        assert_eq!(start(&founder, &["x:1"], &[], ORIGINAL), ORIGINAL);
     }
 
     #[test]
     fn a_node_that_moves_within_its_cluster_inherits_nothing() {
         for (options, log) in [
-            (&["x:1", "b:1", "c:1"][..], ORIGINAL),
-            (&["x:1", "y:1", "c:1"], ORIGINAL),
-            (&["x:1"], ORIGINAL),
-            (&["a:1", "y:1", "z:1"], ORIGINAL),
+            (["x:1", "b:1", "c:1"], ORIGINAL),
+            (["x:1", "y:1", "c:1"], ORIGINAL),
+            (["a:1", "y:1", "z:1"], ORIGINAL),
             // The peers have moved before, and nobody has updated these options.
-            (&["x:1", "b:1", "c:1"], ["a:1", "y:1", "z:1"]),
+            (["x:1", "b:1", "c:1"], ["a:1", "y:1", "z:1"]),
         ] {
-            assert!(start(&original(), options, &[], log).is_empty(), "{options:?}");
+            assert!(start(&original(), &options, &[], log).is_empty(), "{options:?}");
         }
         let joined = MemoryDisk::new();
-        for own in ["x:1", "y:1"] {
+        for own in ["a:1", "x:1"] {
             assert!(start(&joined, &[own], &["balancer:1"], ORIGINAL).is_empty());
         }
     }

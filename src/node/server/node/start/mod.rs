@@ -197,8 +197,8 @@ fn recover(resolved: &ResolvedStart, data_dir: DataDir, memory_watch: MemoryWatc
     let opened = OpenedCore::open(parts, &mut |read| progress.on_read(read)).map_err(in_directory)?;
     check_state_source(settings, &opened).map_err(in_directory)?;
     progress.announce();
-    let inherited = inheritance::settle(settings, more, opened.members(), &*disk);
-    opened.shared.foreign_addresses.set_inherited(inherited.map_err(|error| in_directory(error.into()))?);
+    let inherited = inheritance::find_and_record(settings, more, opened.members(), &*disk);
+    opened.shared.foreign_addresses.inherit(inherited.map_err(|error| in_directory(error.into()))?);
     if let Some(limit_bytes) = more.memory_bytes_max {
         opened.shared.memory.set_limit(limit_bytes, limit_bytes);
         opened.shared.memory.gauge.get_or_init(|| raftkv_workers::host::memory::resident);

@@ -11,7 +11,7 @@ use super::{ResolvedStart, peers_of};
 use crate::node::core::OpenedCore;
 use crate::node::settings::Settings;
 
-const ABOUT_A_COPY: &str = "this node has started at a new address with other peers, so its directory may be a copy of another cluster's. It \
+const ABOUT_A_COPY: &str = "this node has started at a new address, and its options name none of the peers in its log. So its directory may be a copy of another cluster's. It \
                             dials its peers only at the addresses in --peer, and at those that they announce; see raftkv manual \
                             members#a-copy-of-the-data-directories";
 
