@@ -41,7 +41,7 @@ use super::{Body, COUNTER_MAX, Install, Outputs, Raft, RoleState, SnapshotPart, 
 const PART_TIMEOUT: Duration = Duration::from_secs(2);
 /// After this many requests without an answer, the node asks another node, and the transfer begins anew.
 const UNANSWERED_MAX: u32 = 5;
-/// The same, if a leader that was elected during the transfer has dropped the log too. It may commit nothing until this node has a snapshot.
+/// The same, if a leader has caused the transfer, and another one leads now. That one may commit nothing until this node has caught up.
 const UNANSWERED_BEFORE_NEW_LEADER: u32 = 2;
 /// After this many requests without an answer, a node with a wrong state applies nothing more. Before that, a peer may have
 /// a snapshot that is new enough.
@@ -153,7 +153,7 @@ impl Needed {
 
     /// Gives up what a leader before `term` has caused, unless a transfer is making progress.
     fn forget_former_leader(&mut self, term: Term, leader: NodeId) {
-        if self.demand.term == term && self.unanswered >= UNANSWERED_BEFORE_NEW_LEADER {
+        if self.demand.leader > LogIndex::ZERO && self.unanswered >= UNANSWERED_BEFORE_NEW_LEADER {
             self.source.take_if(|source| source.term < term && source.from.0 != leader);
         }
         if self.demand.term < term && self.source.is_none() {

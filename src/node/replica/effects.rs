@@ -61,8 +61,8 @@ impl Recipient {
         }
     }
 
-    /// Sorts the requests of each peer in the order in which that peer has forwarded them. A peer repeats a refused request only if it
-    /// has the replies to all earlier writes and interleaved reads of that connection.
+    /// Sorts the requests of each peer in the order in which that peer has forwarded them. A peer of version 0.3.5 repeats a refused
+    /// request only if it has the replies to all earlier writes and interleaved reads of that connection.
     pub(crate) fn forwarding_order(self) -> u64 {
         if let Recipient::Peer { id, .. } = self { id } else { 0 }
     }

@@ -12,8 +12,7 @@ use super::guarded::{Guarded, Link, PASSWORD, get, put, user};
 use crate::common::site::Site;
 use crate::common::{WAIT_MAX, eventually};
 
-const OPTIONS: [&str; 6] =
-    ["--lease-reads", "off", "--election-timeout-min-ms", "1000", "--election-timeout-max-ms", "1500"];
+const OPTIONS: [&str; 4] = ["--election-timeout-min-ms", "1000", "--election-timeout-max-ms", "1500"];
 
 fn deadline() -> Deadline<'static> {
     Deadline::until(Instant::now() + WAIT_MAX)

@@ -66,7 +66,7 @@ impl Replica {
         stale.sort_by_key(|(recipient, _)| recipient.forwarding_order());
         for (recipient, request) in stale {
             if matches!(recipient, Recipient::Peer { .. }) && self.turn.cluster.raft().is_handing_over() {
-                // The peer could not repeat the request yet, because earlier writes of its connection may still wait for their commit.
+                // Earlier writes of its connection may still wait for their commit. A peer of version 0.3.5 would give the request up then.
                 self.forwarder.hold_forwarded(&self.turn.state, recipient, term, request, effects);
             } else {
                 self.forwarder.hold_or_return(&self.turn, recipient, request, effects);

@@ -377,12 +377,11 @@ pub fn asked(rig: &mut Rig, turns: usize) -> Vec<(NodeId, u64)> {
 #[test]
 fn a_transfer_stays_with_its_node_until_that_node_is_silent_for_long() {
     let mut rig = lagging();
-    rig.receive(2, 2, part(id(9, 2), 0));
+    rig.receive(3, 2, part(id(9, 2), 0));
     rig.on_disk(DiskEvent::PartStored { transfer: 1, stored: 4096, is_complete: false });
-    rig.receive(3, 3, Body::Heartbeat { commit: LogIndex::ZERO, round: 1, check: Check::default(), promise_ms: 0 });
-    assert_eq!(rig.replica.view().leader, Some(node(3)));
-    assert_eq!(asked(&mut rig, 4), [(node(2), 4096); 4], "the new leader would begin anew");
-    assert!(asked(&mut rig, 10).iter().any(|(node, offset)| *node != super::node(2) && *offset == 0));
+    assert_eq!(rig.replica.view().leader, Some(node(2)));
+    assert_eq!(asked(&mut rig, 4), [(node(3), 4096); 4], "the leader would begin anew");
+    assert!(asked(&mut rig, 10).iter().any(|(node, offset)| *node != super::node(3) && *offset == 0));
 }
 
 /// Node 3 leads now. Its log begins after entry 6, and its only snapshot ends there.
@@ -416,6 +415,17 @@ fn the_demand_of_a_former_leader_ends_without_a_new_one() {
     let mut rig = lagging();
     rig.receive(3, 3, Body::Heartbeat { commit: LogIndex::ZERO, round: 1, check: Check::default(), promise_ms: 0 });
     assert_eq!(asked(&mut rig, 1), []);
+}
+
+#[test]
+fn the_demand_of_a_former_leader_ends_also_if_its_transfer_had_begun() {
+    let mut rig = lagging();
+    rig.receive(2, 2, part(id(9, 2), 0));
+    rig.on_disk(DiskEvent::PartStored { transfer: 1, stored: 4096, is_complete: false });
+    for expected in [vec![(node(2), 4096)], Vec::new()] {
+        rig.receive(3, 3, Body::Heartbeat { commit: LogIndex::ZERO, round: 1, check: Check::default(), promise_ms: 0 });
+        assert_eq!(asked(&mut rig, 1), expected);
+    }
 }
 
 /// The leader sends no snapshot, but repeats its demand with each heartbeat.
