@@ -121,6 +121,9 @@ spec:
             # A node that has lost its volume gets its vote back from the other nodes.
             - name: RAFTKV_NODE_AUTO_REJOIN
               value: "on"
+            # An image before version 0.4.0 would turn lease reads on, and a paused machine could return outdated values.
+            - name: RAFTKV_NODE_LEASE_READS
+              value: "off"
             # The ConfigMap exists only while a pod joins. Unlike a change of this template, it restarts no other pod.
             - name: RAFTKV_NODE_JOIN
               valueFrom:

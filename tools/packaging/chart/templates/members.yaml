@@ -5,9 +5,9 @@
 {{- $wildcard := .Values.listenAddress | default "::" | replace "::" "[::]" }}
 {{- $extraHostNames := .Values.extraHostNames | default list }}
 {{- $suffix := printf "%s-peers.$(NAMESPACE).svc" $name }}
-{{- $leaseReads := has .Values.leaseReads (list true "on") }}
+{{- $leaseReads := has .Values.leaseReads (list true "on") | ternary "on" "off" }}
 {{- range .Values.extraEnv }}
-  {{- if and (eq .name "RAFTKV_NODE_LEASE_READS") (or .value .valueFrom) }}{{ $leaseReads = false }}{{ end }}
+  {{- if and (eq .name "RAFTKV_NODE_LEASE_READS") (or .value .valueFrom) }}{{ $leaseReads = "" }}{{ end }}
 {{- end }}
 {{- /* The user may choose another suffix, or none. A member could not start at an address without the suffix. */}}
 {{- range .Values.extraEnv }}
@@ -73,9 +73,10 @@ spec:
             # A node that has lost its volume gets its vote back from the other nodes.
             - name: RAFTKV_NODE_AUTO_REJOIN
               value: "on"
-            {{- if $leaseReads }}
+            {{- with $leaseReads }}
+            # An image before version 0.4.0 would turn lease reads on, and a paused machine could return outdated values.
             - name: RAFTKV_NODE_LEASE_READS
-              value: "on"
+              value: {{ quote . }}
             {{- end }}
             # The ConfigMap exists only while a pod joins. Unlike a change of this template, it restarts no other pod.
             - name: RAFTKV_NODE_JOIN

@@ -37,16 +37,16 @@ RESOURCES: list[tuple[Object, tuple[str, str, str]]] = [
         ("100m", "1536Mi", "1536Mi"),
     ),
 ]
-# Each with the values of the members' variable. With None, Helm drops the value, as --reuse-values does for a release of an older chart.
-LEASE_READS: list[tuple[Object, list[str]]] = [
-    ({}, []),
-    ({"leaseReads": None}, []),
-    ({"leaseReads": "off"}, []),
-    ({"leaseReads": True}, ["on"]),
-    ({"leaseReads": "on"}, ["on"]),
-    ({"extraEnv": [{"name": "RAFTKV_NODE_LEASE_READS", "value": "on"}]}, ["on"]),
-    ({"leaseReads": True, "extraEnv": [{"name": "RAFTKV_NODE_LEASE_READS", "value": ""}]}, ["on"]),
-    ({"leaseReads": True, "extraEnv": [{"name": "RAFTKV_NODE_LEASE_READS", "value": "off"}]}, ["off"]),
+# Each with the members' setting. With None, Helm drops the value, as --reuse-values does for a release of an older chart.
+LEASE_READS: list[tuple[Object, str]] = [
+    ({}, "off"),
+    ({"leaseReads": None}, "off"),
+    ({"leaseReads": "off"}, "off"),
+    ({"leaseReads": True}, "on"),
+    ({"leaseReads": "on"}, "on"),
+    ({"extraEnv": [{"name": "RAFTKV_NODE_LEASE_READS", "value": "on"}]}, "on"),
+    ({"extraEnv": [{"name": "RAFTKV_NODE_LEASE_READS", "value": ""}]}, "off"),
+    ({"leaseReads": True, "extraEnv": [{"name": "RAFTKV_NODE_LEASE_READS", "value": "off"}]}, "off"),
 ]
 
 
@@ -101,7 +101,7 @@ def clocks(servers: Servers) -> None:
     name = "RAFTKV_NODE_LEASE_READS"
     for values, expected in LEASE_READS:
         variables = member_template(namespace, values)["spec"]["containers"][0]["env"]
-        expect(json.dumps(values), [each["value"] for each in variables if each["name"] == name], expected)
+        expect(json.dumps(values), [each["value"] for each in variables if each["name"] == name], [expected])
 
 
 def network(servers: Servers) -> None:
