@@ -28,8 +28,8 @@ use super::base::{BaseJob, OpenBase, StoredBase};
 use super::catalog::{BackupPart, Catalog, PartKind, PartNamer};
 use super::changes::FileStart;
 use super::continuity::{HistoryPosition, check_since_last_base};
-use super::guard::{HistoryGuard, OtherHistory};
 use super::journal::ChangesJournal;
+use super::stored_history::{OtherHistory, StoredHistory};
 use crate::directory::{DirectoryState, LockedDirectory};
 use crate::download::Download;
 use crate::encryption::{Encryption, Keyring};
@@ -92,7 +92,7 @@ pub enum ResumeError {
 pub fn follow(setup: ServiceSetup, schedule: BaseSchedule) -> Result<(), FollowError> {
     let ServiceSetup { client, encryption, cancellation, directory, host } = setup;
     let mut inventory = Inventory::default();
-    let (chain, guard, encryption) = resume(directory.path(), encryption, &schedule, &mut inventory)?;
+    let (chain, history, encryption) = resume(directory.path(), encryption, &schedule, &mut inventory)?;
     let service = FollowService {
         log: LogFollower::new(client),
         encryption: Arc::new(encryption),
@@ -104,7 +104,7 @@ pub fn follow(setup: ServiceSetup, schedule: BaseSchedule) -> Result<(), FollowE
         schedule,
         host,
         chain,
-        guard,
+        history,
         job: None,
         node_clock: None,
         lag: (Duration::ZERO, Instant::now()),
@@ -119,7 +119,7 @@ fn resume(
     encryption: Encryption,
     schedule: &BaseSchedule,
     inventory: &mut Inventory,
-) -> Result<(Option<BackupChain>, HistoryGuard, Encryption), FollowError> {
+) -> Result<(Option<BackupChain>, StoredHistory, Encryption), FollowError> {
     if let Err(error) = remove_abandoned(directory, |name| BackupPart::parse(name.into()).is_some()) {
         log::warn!(target: LOG_TARGET, "a half-written base of an earlier run can't be removed: {error}");
     }
@@ -142,8 +142,8 @@ fn resume(
         log::warn!(target: LOG_TARGET, "{why}; a new base begins");
         chain.base_bytes = None;
     }
-    let guard = HistoryGuard::read(directory, &catalog, &mut keyring);
-    Ok((chain, guard, keyring.into_encryption()?))
+    let history = StoredHistory::read(directory, &catalog, &mut keyring);
+    Ok((chain, history, keyring.into_encryption()?))
 }
 
 /// The backup chain to which the service appends.
@@ -248,7 +248,7 @@ struct FollowService {
     schedule: BaseSchedule,
     host: Box<dyn ServiceHost>,
     chain: Option<BackupChain>,
-    guard: HistoryGuard,
+    history: StoredHistory,
     job: Option<BaseJob>,
     /// The date in the last page, and when it arrived. Bases get their dates from the cluster, like the entries.
     node_clock: Option<(u64, Instant)>,
@@ -347,7 +347,7 @@ impl FollowService {
         self.node_clock = Some((page.date_ms, Instant::now()));
         checked?;
         if let Some(chain) = self.chain.as_ref().filter(|chain| chain.journal.is_contradicted_by(&page)) {
-            return Ok(ControlFlow::Break(self.guard.on_reset(&chain.journal.namer.series)?));
+            return Ok(ControlFlow::Break(self.history.on_reset(&chain.journal.namer.series)?));
         }
         if self.chain.as_ref().is_none_or(|chain| chain.gap_before(&page).is_some()) {
             return Ok(self.begin_chain(&page)?.map_continue(|()| Instant::now()));
@@ -366,14 +366,14 @@ impl FollowService {
         let is_complete = chain.journal.is_completed_by(&page);
         let (cluster, revision) = (page.cluster, page.revision);
         if chain.stored_at.is_none() {
-            self.guard.on_continued(&chain.journal.namer.series)?;
+            self.history.on_continued(&chain.journal.namer.series)?;
         }
         if !page.entries.is_empty() || chain.stored_at.is_none_or(|at| at.elapsed() >= IDLE_INTERVAL) {
             chain.journal.store(page, &self.encryption, &mut self.inventory)?;
             chain.stored_at = Some(asked_at);
         }
         if is_complete {
-            self.guard.on_stored(HistoryPosition { cluster, last: chain.journal.last(), revision });
+            self.history.on_stored(HistoryPosition { cluster, last: chain.journal.last(), revision });
         }
         if is_complete && chain.base_bytes.is_some() {
             self.lag = (Duration::ZERO, asked_at);
@@ -389,10 +389,10 @@ impl FollowService {
         let series = names::series(&download);
         let position =
             HistoryPosition { cluster: download.cluster, last: download.last, revision: download.revision() };
-        if let Some(other) = self.guard.refusal(&series, position)? {
+        if let Some(other) = self.history.refusal(&series, position)? {
             return Ok(ControlFlow::Break(other));
         }
-        self.guard.on_stored(position);
+        self.history.on_stored(position);
         let mut namer = PartNamer::for_new_chain(self.directory.path(), &catalog, series);
         if let Some(earlier) = &self.chain {
             namer.skip(&earlier.journal.namer);

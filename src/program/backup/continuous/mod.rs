@@ -19,7 +19,7 @@
 //! | `base` | writes a base on a thread, and opens one |
 //! | `journal` | appends to the changes of a backup chain, and finds their end after a restart |
 //! | `continuity` | reads how far the files of a backup chain reach, and which chains share a history |
-//! | `guard` | keeps another history out of the directory |
+//! | `stored_history` | keeps another history out of the directory |
 //! | `follow` | the loop of the service |
 //! | `replay` | applies changes to a base |
 //! | `search` | point-in-time recovery: finds a base, and builds the state of one moment |
@@ -34,20 +34,20 @@ mod changes;
 mod continuity;
 mod dates;
 mod follow;
-mod guard;
 mod journal;
 mod key_history;
 mod lost_access;
 mod replay;
 mod search;
+mod stored_history;
 #[cfg(test)]
 mod tests;
 mod verification;
 
 pub use changes::ChangesError;
 pub use follow::{BaseSchedule, CHANGES_BYTES_MIN, FollowError, ResumeError, follow};
-pub use guard::OtherHistory;
 pub use lost_access::LostAccess;
 pub use replay::{RecoveryTarget, ReplayPosition, RestorePoint};
 pub use search::{EarlierCluster, Fallback, NearestPoints, SearchError, SearchPurpose, SearchWarning, state_at};
+pub use stored_history::OtherHistory;
 pub use verification::{GapCause, RestoreWindow, Verification, key_history, verify};

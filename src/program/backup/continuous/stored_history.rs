@@ -23,16 +23,16 @@ pub enum OtherHistory {
     Reset,
 }
 
-pub struct HistoryGuard {
+pub struct StoredHistory {
     directory: PathBuf,
     /// The latest stored state. `None`: the directory has no readable state.
     end: Option<HistoryPosition>,
 }
 
-impl HistoryGuard {
-    pub fn read(directory: &Path, catalog: &Catalog, keyring: &mut Keyring) -> HistoryGuard {
+impl StoredHistory {
+    pub fn read(directory: &Path, catalog: &Catalog, keyring: &mut Keyring) -> StoredHistory {
         let end = catalog.chains().rev().find_map(|chain| end_of(chain, keyring));
-        HistoryGuard { directory: directory.to_path_buf(), end: end.map(|(position, _)| position) }
+        StoredHistory { directory: directory.to_path_buf(), end: end.map(|(position, _)| position) }
     }
 
     pub fn on_stored(&mut self, position: HistoryPosition) {
