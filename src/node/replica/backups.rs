@@ -89,8 +89,9 @@ pub fn read_log_page(
 ) -> BackupStep {
     auditor.on_log_poll(&turn.state, recipient, poll.after.index);
     turn.state.shared().status.publish_backup_poll(turn.now, poll);
-    let is_continued = poll.after.index <= turn.state.applied()
-        && turn.cluster.raft().term_at(poll.after.index) == Some(poll.after.term);
+    let applied_term =
+        turn.cluster.raft().term_at(poll.after.index).filter(|_| poll.after.index <= turn.state.applied());
+    let is_continued = applied_term == Some(poll.after.term);
     let mut page = Box::new(LogPage {
         cluster: turn.cluster.raft().view().members.cluster,
         entries: Vec::new(),
@@ -102,8 +103,12 @@ pub fn read_log_page(
         after_checksum: None,
     });
     let (after, held) = (poll.after.index, turn.cluster.raft().first_held());
-    if is_continued && after >= held {
+    // An entry of another term gets its checksum too. The backup can then tell another history from a gap.
+    if applied_term.is_some() && after >= held {
         page.after_checksum = checksum_of_first(turn.cluster.raft().held_entries(after, 0));
+    }
+    if applied_term.is_some() && !is_continued && after < held {
+        return BackupStep::AskBackground(NodeRequest::Log(LogRead { page, after, hi: after }));
     }
     if is_continued && after < turn.state.applied() {
         if after.next() >= held {
