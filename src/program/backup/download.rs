@@ -14,6 +14,7 @@ use raftkv_base::{ClusterId, EntryId, LogIndex, Revision, counted};
 use raftkv_client::{Client, Error, Image};
 use raftkv_clock::unix_ms;
 use raftkv_disk::{ChunkContent, ImageHead, ImageKind, records_of_chunk};
+use raftkv_kv::Store;
 
 use crate::encryption::Encryption;
 use crate::error::{BackupError, ReadError};
@@ -180,6 +181,13 @@ impl Download {
         let address = self.address().to_string();
         let image_bytes = self.image.bytes();
         self.read_image(&mut io::sink(), cancellation, None, |image| output.save(image, &address, image_bytes))
+    }
+
+    /// Builds the state of the image in memory, and stores nothing.
+    pub(crate) fn load(mut self, cancellation: &Cancellation) -> Result<Store, BackupError> {
+        self.read_image(&mut io::sink(), cancellation, None, |image| {
+            image.load(|_| Ok(())).map_err(|error| ReadError::in_file("the image", error).into())
+        })
     }
 
     /// Lets `read` read the image, and copies the checked parts to `output`. Damage counts as a failure of the node.

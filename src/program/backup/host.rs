@@ -51,6 +51,17 @@ pub struct ServiceSetup {
 #[derive(Clone, Debug, Default)]
 pub struct Cancellation(Arc<AtomicBool>);
 
+/// A service shows no progress while it reads its own files.
+impl ReadObserver for Cancellation {
+    fn begin_task(&self, _: &'static str) -> ProgressReporter {
+        Box::new(|_, _| ())
+    }
+
+    fn is_interrupted(&self) -> bool {
+        self.is_set()
+    }
+}
+
 impl Cancellation {
     pub fn new(flag: Arc<AtomicBool>) -> Cancellation {
         Cancellation(flag)

@@ -107,6 +107,17 @@ impl Catalog {
         self.parts.chunk_by(|one, other| one.chain == other.chain)
     }
 
+    /// The backup chains that have a base.
+    pub fn restorable_chains(&self) -> impl DoubleEndedIterator<Item = &[BackupPart]> {
+        self.chains().filter(|chain| chain.iter().any(BackupPart::is_base))
+    }
+
+    /// Whether the last moment of its backup chain needs `part`.
+    pub fn is_at_end_of_chain(&self, part: &BackupPart) -> bool {
+        let last_base = self.parts.iter().rfind(|base| base.chain == part.chain && base.is_base());
+        last_base.is_some_and(|base| part == base || (!part.is_base() && part.index >= base.index))
+    }
+
     fn regular_bases<'a>(&'a self, series: &'a str) -> impl DoubleEndedIterator<Item = &'a BackupPart> {
         self.parts.iter().filter(move |part| part.series == series && part.kind == PartKind::RegularBase)
     }

@@ -1,4 +1,4 @@
-//! Reads how far the files of a backup chain reach, and whether a later state continues them. Builds no state.
+//! Reads how far the files of a backup chain reach, and whether a later position can continue them. Builds no state.
 //!
 //! A *history* is the sequence of the states of one cluster, and of the successors that restores and recoveries have made of it.
 //! An unrelated cluster has another history. So does a cluster whose nodes were reset to old copies of their directories.
@@ -8,6 +8,7 @@ use raftkv_base::{ClusterId, EntryId, Revision};
 use super::base::OpenBase;
 use super::catalog::{BackupPart, Catalog, without_base};
 use super::changes::{ChangesError, ChangesReader, Checkpoint};
+use super::gaps::{Continuity, Gap};
 use crate::encryption::Keyring;
 use crate::error::ReadError;
 
@@ -48,7 +49,8 @@ impl HistoryPosition {
         HistoryPosition { cluster: about.members.1.cluster, last: about.last, revision: about.revision }
     }
 
-    /// Whether this state can follow `earlier` in one history. A cluster that was reset passes once it has overtaken `earlier`.
+    /// Whether this state can follow `earlier` in one history. A cluster that was reset passes once it has overtaken `earlier`,
+    /// so [`super::gaps`] also compares the keys.
     pub fn continues(self, earlier: HistoryPosition) -> bool {
         if self.cluster != earlier.cluster {
             return self.cluster.shares_lineage_with(earlier.cluster) && self.revision > earlier.revision;
@@ -87,12 +89,16 @@ pub fn end_of(chain: &[BackupPart], keyring: &mut Keyring) -> Option<(HistoryPos
 }
 
 /// Groups the backup chains that have a base by their histories, the oldest first.
-pub fn histories<'a>(catalog: &'a Catalog, keyring: &mut Keyring) -> Vec<Vec<&'a [BackupPart]>> {
-    let chains = Vec::from_iter(catalog.chains().filter(|chain| chain.iter().any(BackupPart::is_base)));
-    let is_continued =
-        |earlier: &&[BackupPart], later: &&[BackupPart]| match end_of(earlier, keyring).zip(start_of(later, keyring)) {
-            Some(((end, _), start)) => start.continues(end),
-            None => earlier[0].series == later[0].series,
-        };
+pub fn histories<'a>(catalog: &'a Catalog, gaps: &[Gap], keyring: &mut Keyring) -> Vec<Vec<&'a [BackupPart]>> {
+    let chains = Vec::from_iter(catalog.restorable_chains());
+    let is_continued = |earlier: &&[BackupPart], later: &&[BackupPart]| match gaps
+        .iter()
+        .find(|gap| gap.later_chain == later[0].chain)
+    {
+        Some(gap) => gap.continuity != Continuity::Contradicted,
+        None => {
+            end_of(earlier, keyring).zip(start_of(later, keyring)).is_some_and(|((end, _), start)| start.continues(end))
+        }
+    };
     chains.chunk_by(is_continued).map(<[_]>::to_vec).collect()
 }

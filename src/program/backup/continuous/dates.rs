@@ -33,7 +33,7 @@ pub fn find_ambiguity<'a>(
     let (mut done_bytes, total_bytes) = (0, catalog.parts.iter().map(BackupPart::bytes).sum());
     let mut scan = DateScan::new(date_ms);
     let mut last_page = None;
-    for chain in catalog.chains().filter(|chain| chain.iter().any(BackupPart::is_base)) {
+    for chain in catalog.restorable_chains() {
         let mut known = LogIndex::ZERO;
         for part in chain {
             progress(done_bytes, total_bytes);

@@ -4,16 +4,17 @@
 //! |---|---|
 //! | a page arrives | it is durable before the next poll. An empty page is stored once a second |
 //! | no node has the next entry, or a successor of the cluster answers | a new backup chain begins with a new base |
-//! | the nodes have another history than the directory | the service ends, and stores nothing of it |
 //! | the last base, later changes or the directory are lost | the same, as soon as the directory exists |
+//! | the nodes have another history than the directory | the service ends, and stores nothing of it |
 //! | the interval is over, or the changes have outgrown the last base | a thread writes a base, and the changes go on |
-//! | a regular base is complete, and the changes have reached it | outdated files are removed |
+//! | a regular base is complete, and the changes have reached it | outdated files are removed, except the last state before a gap without proven continuity |
 //! | a base fails | the changes go on; the next attempt follows after a growing pause |
 //! | the first poll is refused for its login, its rights or the version of the nodes | the service ends |
 //! | a later login fails | the service reads its secret again, and ends if its logins fail for 5 s |
 //! | any other failure | the log says why; the next attempt follows after a second |
 //! | the caller cancels the service | a half-written base is removed, the nodes learn of the stop, and the service ends without an error |
 
+use std::collections::BTreeSet;
 use std::io;
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -27,7 +28,8 @@ use raftkv_client::{Cause, ErrorPolicy, LogFollower};
 use super::base::{BaseJob, OpenBase, StoredBase};
 use super::catalog::{BackupPart, Catalog, PartKind, PartNamer};
 use super::changes::FileStart;
-use super::continuity::{HistoryPosition, check_since_last_base};
+use super::continuity::{HistoryPosition, check_since_last_base, start_of};
+use super::gaps::{Continuity, StoredKeys, check_gaps};
 use super::journal::ChangesJournal;
 use super::stored_history::{OtherHistory, StoredHistory};
 use crate::directory::{DirectoryState, LockedDirectory};
@@ -92,10 +94,20 @@ pub enum ResumeError {
 pub fn follow(setup: ServiceSetup, schedule: BaseSchedule) -> Result<(), FollowError> {
     let ServiceSetup { client, encryption, cancellation, directory, host } = setup;
     let mut inventory = Inventory::default();
-    let (chain, history, encryption) = resume(directory.path(), encryption, &schedule, &mut inventory)?;
+    let mut keyring = Keyring::from_encryption(encryption);
+    let catalog = read_catalog(directory.path(), &mut inventory)?;
+    let chain = resume(directory.path(), &catalog, &mut keyring, &schedule)?;
+    let history = StoredHistory::read(directory.path(), &catalog, &mut keyring);
+    let gaps = if schedule.keep.is_some() { check_gaps(&catalog, &mut keyring, &cancellation) } else { Ok(Vec::new()) };
+    // Only the cancellation ends the check early.
+    let Ok(gaps) = gaps else { return Ok(()) };
+    let kept_chains =
+        gaps.iter().filter(|gap| gap.continuity != Continuity::Proven).map(|gap| gap.earlier_chain).collect();
     let service = FollowService {
         log: LogFollower::new(client),
-        encryption: Arc::new(encryption),
+        encryption: Arc::new(keyring.encryption_for_new_files()?),
+        keyring,
+        kept_chains,
         cancellation,
         directory,
         inventory,
@@ -113,37 +125,39 @@ pub fn follow(setup: ServiceSetup, schedule: BaseSchedule) -> Result<(), FollowE
     service.run()
 }
 
-/// Finds the end of the backup chain that an earlier run has left.
-fn resume(
-    directory: &Path,
-    encryption: Encryption,
-    schedule: &BaseSchedule,
-    inventory: &mut Inventory,
-) -> Result<(Option<BackupChain>, StoredHistory, Encryption), FollowError> {
+/// Lists the complete files that earlier runs have left.
+fn read_catalog(directory: &Path, inventory: &mut Inventory) -> io::Result<Catalog> {
     if let Err(error) = remove_abandoned(directory, |name| BackupPart::parse(name.into()).is_some()) {
         log::warn!(target: LOG_TARGET, "a half-written base of an earlier run can't be removed: {error}");
     }
     let catalog = Catalog::read(directory)?;
     catalog.parts.iter().for_each(|part| inventory.accept(&part.path));
-    let has_key = !matches!(encryption, Encryption::None);
-    let mut keyring = Keyring::from_encryption(encryption);
-    let resumed = ChangesJournal::resume(directory, &catalog, &mut keyring).map_err(ResumeError::Unreadable)?;
+    Ok(catalog)
+}
+
+/// Finds the end of the backup chain that an earlier run has left.
+fn resume(
+    directory: &Path,
+    catalog: &Catalog,
+    keyring: &mut Keyring,
+    schedule: &BaseSchedule,
+) -> Result<Option<BackupChain>, ResumeError> {
+    let resumed = ChangesJournal::resume(directory, catalog, keyring).map_err(ResumeError::Unreadable)?;
     let is_encrypted = match &resumed {
         Some(resumed) => Some(resumed.is_encrypted),
-        None => OpenBase::is_newest_encrypted(&catalog, &mut keyring).map_err(ResumeError::Unreadable)?,
+        None => OpenBase::is_newest_encrypted(catalog, keyring).map_err(ResumeError::Unreadable)?,
     };
-    if has_key && is_encrypted == Some(false) {
-        return Err(ResumeError::NotEncrypted.into());
+    if keyring.has_secret() && is_encrypted == Some(false) {
+        return Err(ResumeError::NotEncrypted);
     }
-    let mut chain = resumed.map(|resumed| BackupChain::new(resumed.journal, &catalog, schedule));
+    let mut chain = resumed.map(|resumed| BackupChain::new(resumed.journal, catalog, schedule));
     if let (Some(chain), Some(parts)) = (&mut chain, catalog.chains().next_back())
-        && let Err(why) = check_since_last_base(parts, &mut keyring)
+        && let Err(why) = check_since_last_base(parts, keyring)
     {
         log::warn!(target: LOG_TARGET, "{why}; a new base begins");
         chain.base_bytes = None;
     }
-    let history = StoredHistory::read(directory, &catalog, &mut keyring);
-    Ok((chain, history, keyring.into_encryption()?))
+    Ok(chain)
 }
 
 /// The backup chain to which the service appends.
@@ -239,6 +253,9 @@ impl BaseFailures {
 struct FollowService {
     log: LogFollower,
     encryption: Arc<Encryption>,
+    keyring: Keyring,
+    /// The backup chains before the gaps without proven continuity. Their ends may be the only copies of the true history, so they stay.
+    kept_chains: BTreeSet<u64>,
     cancellation: Cancellation,
     directory: LockedDirectory,
     inventory: Inventory,
@@ -385,6 +402,10 @@ impl FollowService {
     fn begin_chain(&mut self, page: &LogPage) -> Result<ControlFlow<OtherHistory>, BackupError> {
         self.finish_base();
         let catalog = Catalog::read(self.directory.path())?;
+        let gap = self.check_gap(&catalog, page)?;
+        if let Some((earlier, Continuity::Contradicted)) = gap {
+            return Ok(ControlFlow::Break(self.history.on_reset(&earlier.series)?));
+        }
         let download = self.begin_image()?;
         let series = names::series(&download);
         let position =
@@ -399,11 +420,36 @@ impl FollowService {
             let why = earlier.gap_before(page).expect("the page does not continue the chain");
             log::warn!(target: LOG_TARGET, "a gap follows entry {}, because {why}; a new base begins", earlier.journal.last().index);
         }
+        if let Some((earlier, Continuity::Unproven)) = gap {
+            log::warn!(target: LOG_TARGET, "the continuity across the gap is unproven; see raftkv manual backups#gaps");
+            self.kept_chains.insert(earlier.chain);
+        }
         let start = FileStart { cluster: download.cluster, after: download.last, date_ms: 0, checksum: None };
         let chain = BackupChain::new(ChangesJournal::new(namer, start), &catalog, &self.schedule);
         let kind = chain.due_base(&self.schedule).expect("a new chain has no base");
         self.chain = Some(chain);
         self.start_job(download, kind).map(ControlFlow::Continue)
+    }
+
+    /// Compares the nodes' state with the last stored state of their cluster, if there is one. Also returns a file of its backup chain.
+    fn check_gap<'a>(
+        &mut self,
+        catalog: &'a Catalog,
+        page: &LogPage,
+    ) -> Result<Option<(&'a BackupPart, Continuity)>, BackupError> {
+        let Some(earlier) = catalog.restorable_chains().next_back() else { return Ok(None) };
+        if start_of(earlier, &mut self.keyring).is_some_and(|start| start.cluster != page.cluster) {
+            return Ok(None);
+        }
+        let Some(stored) = StoredKeys::at_end_of(earlier, &mut self.keyring, &self.cancellation) else {
+            return Ok(Some((&earlier[0], Continuity::Unproven)));
+        };
+        // A refusal must store nothing, so the base needs a download of its own.
+        let download = self.begin_image()?;
+        if download.cluster != stored.cluster {
+            return Ok(None);
+        }
+        Ok(Some((&earlier[0], stored.compare(&download.load(&self.cancellation)?))))
     }
 
     fn begin_due_base(&mut self) -> Result<(), BackupError> {
@@ -468,6 +514,10 @@ impl FollowService {
             Err(error) => return log::warn!(target: LOG_TARGET, "old files stay: {error}"),
         };
         for part in catalog.outdated(&chain.journal.namer.series, keep) {
+            if self.kept_chains.contains(&part.chain) && catalog.is_at_end_of_chain(part) {
+                log::warn!(target: LOG_TARGET, "the old file {} stays, because later data may have another history; see raftkv manual backups#gaps", part.name());
+                continue;
+            }
             match self.inventory.remove_file(&part.path) {
                 Ok(()) => log::info!(target: LOG_TARGET, "removed the old file {}", part.name()),
                 Err(error) => log::warn!(target: LOG_TARGET, "the old file {} can't be removed: {error}", part.name()),

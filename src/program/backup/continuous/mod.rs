@@ -19,6 +19,7 @@
 //! | `base` | writes a base on a thread, and opens one |
 //! | `journal` | appends to the changes of a backup chain, and finds their end after a restart |
 //! | `continuity` | reads how far the files of a backup chain reach, and which chains share a history |
+//! | `gaps` | finds out whether the state after a gap continues the state before it |
 //! | `stored_history` | keeps another history out of the directory |
 //! | `follow` | the loop of the service |
 //! | `replay` | applies changes to a base |
@@ -34,6 +35,7 @@ mod changes;
 mod continuity;
 mod dates;
 mod follow;
+mod gaps;
 mod journal;
 mod key_history;
 mod lost_access;
@@ -46,6 +48,7 @@ mod verification;
 
 pub use changes::ChangesError;
 pub use follow::{BaseSchedule, CHANGES_BYTES_MIN, FollowError, ResumeError, follow};
+pub use gaps::Continuity;
 pub use lost_access::LostAccess;
 pub use replay::{RecoveryTarget, ReplayPosition, RestorePoint};
 pub use search::{EarlierCluster, Fallback, NearestPoints, SearchError, SearchPurpose, SearchWarning, state_at};

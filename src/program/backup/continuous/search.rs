@@ -15,6 +15,7 @@ use super::catalog::{BackupPart, Catalog, without_base};
 use super::changes::ChangesReader;
 use super::continuity::{end_of, histories, start_of};
 use super::dates::{ChainPosition, find_ambiguity};
+use super::gaps::{Continuity, Gap, check_gaps, load_first_intact};
 use super::lost_access::{AccessSummary, LostAccess};
 use super::replay::{ChainReplay, RecoveryTarget, ReplayOutcome, ReplayPosition, RestorePoint};
 use crate::encryption::Keyring;
@@ -43,6 +44,8 @@ pub enum SearchWarning {
         series: String,
         earlier: Vec<EarlierCluster>,
     },
+    /// The state follows a gap, and nothing proves that it continues the data before that gap.
+    UnprovenGap(EarlierCluster),
     LostAccess(LostAccess),
 }
 
@@ -91,12 +94,14 @@ pub fn state_at(
     directory: &Path,
     target: RecoveryTarget,
     purpose: SearchPurpose,
-    keyring: Keyring,
+    mut keyring: Keyring,
     observer: &dyn ReadObserver,
     on_warning: &dyn Fn(SearchWarning),
 ) -> Result<(Store, ReplayPosition), SearchError> {
     let catalog = Catalog::read_backup(directory)?;
+    let gaps = check_gaps(&catalog, &mut keyring, observer)?;
     let mut search = PointSearch {
+        gaps,
         target,
         purpose,
         keyring,
@@ -155,6 +160,7 @@ struct PointSearch<'a> {
     target: RecoveryTarget,
     purpose: SearchPurpose,
     keyring: Keyring,
+    gaps: Vec<Gap>,
     faults: Vec<ReadError>,
     /// The nearest moment before the target.
     before: Option<RestorePoint>,
@@ -169,7 +175,7 @@ struct PointSearch<'a> {
 impl<'a> PointSearch<'a> {
     /// Fails if the target fits several histories. The latest state may belong to an empty cluster that has formed after a disaster.
     fn check_histories(&mut self, catalog: &Catalog) -> Result<(), SearchError> {
-        let histories = histories(catalog, &mut self.keyring);
+        let histories = histories(catalog, &self.gaps, &mut self.keyring);
         if histories.len() < 2 {
             return Ok(());
         }
@@ -216,10 +222,9 @@ impl<'a> PointSearch<'a> {
         if self.latest_access.contains_key(&chain[0].series) {
             return Ok(());
         }
-        let load = |part| {
-            OpenBase::open(part, &mut self.keyring).and_then(|base| ChainReplay::begin(base, chain, self.observer)).ok()
+        let Some(mut replay) = load_first_intact(chain.iter().rev(), chain, &mut self.keyring, self.observer) else {
+            return Ok(());
         };
-        let Some(mut replay) = chain.iter().rev().filter(|part| part.is_base()).find_map(load) else { return Ok(()) };
         if replay.run(RecoveryTarget::End, &mut self.keyring)? != ReplayOutcome::Reached {
             (self.on_warning)(SearchWarning::LatestAccessUnknown);
         }
@@ -236,6 +241,7 @@ impl<'a> PointSearch<'a> {
         } else {
             (self.on_warning)(SearchWarning::FromEarlierCluster(replay.position.cluster()));
         }
+        self.warn_about_unproven_gaps(catalog, part.chain);
         let latest = self.latest_access.get(&part.series);
         if let Some(loss) = latest.and_then(|latest| AccessSummary::from_store(&replay.store).loss_against(latest)) {
             (self.on_warning)(SearchWarning::LostAccess(loss));
@@ -245,7 +251,7 @@ impl<'a> PointSearch<'a> {
     /// Warns if the backup chain with the number `found` belongs to the newest of several clusters or histories. Even a restore may have
     /// gone back to an earlier moment, so the cluster before it can have later data.
     fn warn_about_newer_cluster(&mut self, catalog: &Catalog, found: u64) {
-        let histories = histories(catalog, &mut self.keyring);
+        let histories = histories(catalog, &self.gaps, &mut self.keyring);
         let mut clusters =
             histories.iter().flat_map(|history| history.chunk_by(|one, next| one[0].series == next[0].series));
         let Some(newest) = clusters.next_back().map(|chains| &chains[0][0]).filter(|first| first.chain <= found) else {
@@ -254,6 +260,17 @@ impl<'a> PointSearch<'a> {
         let earlier = Vec::from_iter(clusters.filter_map(|chains| self.describe_cluster(chains.last()?)));
         if !earlier.is_empty() {
             (self.on_warning)(SearchWarning::FromNewerCluster { series: newest.series.clone(), earlier });
+        }
+    }
+
+    /// Warns of each unproven gap before the backup chain with the number `found`.
+    fn warn_about_unproven_gaps(&mut self, catalog: &Catalog, found: u64) {
+        for chain in catalog.chains().filter(|chain| chain[0].chain < found) {
+            if self.gaps.iter().any(|gap| gap.earlier_chain == chain[0].chain && gap.continuity == Continuity::Unproven)
+                && let Some(earlier) = self.describe_cluster(chain)
+            {
+                (self.on_warning)(SearchWarning::UnprovenGap(earlier));
+            }
         }
     }
 

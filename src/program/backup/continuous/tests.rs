@@ -13,21 +13,9 @@ use super::catalog::{Catalog, PartKind, PartNamer};
 use super::changes::{ChangesWriter, Checkpoint, FileStart, StoredPage};
 use super::{RecoveryTarget, SearchError, SearchPurpose, state_at};
 use crate::encryption::{Encryption, Keyring};
-use crate::{ImageSource, ProgressReporter, ReadObserver};
+use crate::{Cancellation, ImageSource};
 
 const HOUR_MS: u64 = 3_600_000;
-
-struct Silent;
-
-impl ReadObserver for Silent {
-    fn begin_task(&self, _: &'static str) -> ProgressReporter {
-        Box::new(|_, _| ())
-    }
-
-    fn is_interrupted(&self) -> bool {
-        false
-    }
-}
 
 /// A backup with an empty base at hour 1, one put at each of `write_hours`, and a last page at `end_hour`.
 fn backup(write_hours: &[u64], end_hour: u64) -> tempfile::TempDir {
@@ -70,7 +58,7 @@ fn backup(write_hours: &[u64], end_hour: u64) -> tempfile::TempDir {
 /// The revision at this hour, or the refusal.
 fn restore(folder: &tempfile::TempDir, hour: u64) -> String {
     let (target, keyring) = (RecoveryTarget::Date(hour * HOUR_MS), Keyring::from_encryption(Encryption::None));
-    match state_at(folder.path(), target, SearchPurpose::Keys, keyring, &Silent, &|_| ()) {
+    match state_at(folder.path(), target, SearchPurpose::Keys, keyring, &Cancellation::default(), &|_| ()) {
         Ok((_, position)) => position.point.revision.to_string(),
         Err(SearchError::AmbiguousDate { first, last }) => format!("{first} or {last}"),
         Err(error) => error.to_string(),

@@ -8,6 +8,7 @@ use raftkv_base::ClusterId;
 
 use super::base::OpenBase;
 use super::catalog::{BackupPart, Catalog, without_base};
+use super::gaps::{Continuity, check_gaps};
 use super::key_history::{VersionCollector, remove_repeated_versions};
 use super::replay::{ChainReplay, RecoveryTarget, ReplayOutcome, RestorePoint};
 use crate::encryption::Keyring;
@@ -24,13 +25,18 @@ pub struct RestoreWindow {
     /// The versions that [`key_history()`] has found, the newest first.
     pub versions: VecDeque<KeyVersion>,
     chain: u64,
+    /// Whether the backup chain continues the one before it. `None`: that one belongs to another cluster, or does not exist.
+    continuity: Option<Continuity>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GapCause {
+    /// A restore or a recovery has replaced the cluster.
+    Successor,
+    /// Only older versions go on with an unrelated cluster.
     AnotherCluster,
     /// The service has missed changes, and has begun a new backup chain.
-    Missed,
+    Missed(Continuity),
     /// Stored changes are damaged or missing.
     Lost,
 }
@@ -38,9 +44,9 @@ pub enum GapCause {
 impl RestoreWindow {
     pub fn gap_before(&self, later: &RestoreWindow) -> GapCause {
         if self.cluster != later.cluster {
-            GapCause::AnotherCluster
+            if self.cluster.shares_lineage_with(later.cluster) { GapCause::Successor } else { GapCause::AnotherCluster }
         } else if self.chain != later.chain {
-            GapCause::Missed
+            GapCause::Missed(later.continuity.unwrap_or(Continuity::Unproven))
         } else {
             GapCause::Lost
         }
@@ -84,8 +90,14 @@ fn replay_all(
         for chain in catalog.chains() {
             verification.verify_chain(chain, &mut keyring, collector, observer)?;
         }
+        let gaps = check_gaps(&catalog, &mut keyring, observer)?;
+        for window in &mut verification.restore_windows {
+            window.continuity = gaps.iter().find(|gap| gap.later_chain == window.chain).map(|gap| gap.continuity);
+        }
+        let has_findings =
+            !verification.damage.is_empty() || gaps.iter().any(|gap| gap.continuity != Continuity::Proven);
         // The service has removed outdated files meanwhile. They are no damage.
-        if !verification.damage.is_empty() && catalog.parts.iter().any(|part| part.path.symlink_metadata().is_err()) {
+        if has_findings && catalog.parts.iter().any(|part| part.path.symlink_metadata().is_err()) {
             continue;
         }
         // No base can be read. All files then have the same fault, such as a wrong key.
@@ -149,6 +161,7 @@ impl Verification {
             cluster_name,
             cluster,
             chain: number,
+            continuity: None,
             from: point,
             to: point,
             bases: 1,

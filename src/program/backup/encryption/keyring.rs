@@ -2,6 +2,8 @@
 
 use std::io;
 
+use orion::aead::SecretKey;
+
 use super::stream::{DerivedKey, EncryptionHead, KeyKind};
 use super::{DecryptionError, Encryption, EncryptionKey};
 
@@ -50,13 +52,20 @@ impl Keyring {
             .map_or(Encryption::None, Encryption::With)
     }
 
-    /// Like [`Keyring::into_secret`], but a passphrase keeps the salt of the files that were read, so that a reader of the whole
+    pub(crate) fn has_secret(&self) -> bool {
+        self.file_key.iter().chain(&self.passphrase).any(Result::is_ok)
+    }
+
+    /// The encryption for new files. A passphrase keeps the salt of the files that were read, so that a reader of the whole
     /// directory derives only one key.
-    pub(crate) fn into_encryption(mut self) -> io::Result<Encryption> {
-        let key = match (self.file_key, self.passphrase, self.derived.pop()) {
-            (Some(Ok(key)), ..) | (.., Some(key)) => key,
+    pub(crate) fn encryption_for_new_files(&mut self) -> io::Result<Encryption> {
+        let key = match (&self.file_key, &self.passphrase, self.derived.pop()) {
+            (Some(Ok(EncryptionKey::File(key))), ..) => EncryptionKey::File(
+                SecretKey::try_from(key.unprotected_as_ref()).expect("the bytes are those of a key"),
+            ),
+            (.., Some(key)) => key,
             (_, Some(Ok(EncryptionKey::Passphrase(passphrase))), None) => {
-                EncryptionKey::Derived(DerivedKey::with_new_salt(&passphrase)?)
+                EncryptionKey::Derived(DerivedKey::with_new_salt(passphrase)?)
             }
             _ => return Ok(Encryption::None),
         };

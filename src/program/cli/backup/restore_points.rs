@@ -123,6 +123,11 @@ fn warning_text(warning: SearchWarning, purpose: SearchPurpose) -> String {
              lack the earlier keys and users; {}",
             advice_for_each(&earlier, purpose)
         ),
+        SearchWarning::UnprovenGap(EarlierCluster { last_date_ms, .. }) => format!(
+            "warning: this moment follows a gap{}, and the continuity is unproven; if the nodes were reset to old copies then, it \
+             lacks earlier writes; see raftkv manual backups#gaps",
+            last_date_ms.map_or_default(|date_ms| format!(" that begins at {}", exact_date(date_ms)))
+        ),
         SearchWarning::LostAccess(loss) => lost_access_text(&loss),
     }
 }

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use raftkv_backup::continuous::{GapCause, RestoreWindow, Verification};
+use raftkv_backup::continuous::{Continuity, GapCause, RestoreWindow, Verification};
 use raftkv_backup::{BackupFile, FromEtcd, ReadError, backups_in, continuous};
 use raftkv_base::counted;
 use raftkv_disk::SnapshotAbout;
@@ -189,14 +189,31 @@ fn directory_json(name: &str, verification: &Verification) -> Value {
 }
 
 pub fn gap_json(earlier: &RestoreWindow, later: &RestoreWindow) -> Value {
-    json!({ "after": point_json(earlier.to), "before": point_json(later.from), "cause": gap_cause(earlier, later).0 })
+    let mut gap = json!({ "after": point_json(earlier.to), "before": point_json(later.from), "cause": gap_cause(earlier, later).0 });
+    if let GapCause::Missed(continuity) = earlier.gap_before(later) {
+        gap["continuity"] = json!(match continuity {
+            Continuity::Proven => "proven",
+            Continuity::Unproven => "unproven",
+            Continuity::Contradicted => "contradicted",
+        });
+    }
+    gap
 }
 
 /// The cause of the gap between two restore windows, for programs and for people.
 pub fn gap_cause(earlier: &RestoreWindow, later: &RestoreWindow) -> (&'static str, &'static str) {
     match earlier.gap_before(later) {
-        GapCause::AnotherCluster => ("another_cluster", "another cluster has answered"),
-        GapCause::Missed => ("missed", "the service has missed changes"),
+        GapCause::Successor => ("another_cluster", "a restore or a recovery has replaced the cluster"),
+        GapCause::AnotherCluster => {
+            ("another_cluster", "an older version of the service has gone on with another cluster")
+        }
+        GapCause::Missed(Continuity::Proven) => ("missed", "the service has missed changes"),
+        GapCause::Missed(Continuity::Unproven) => {
+            ("missed", "the service has missed changes, and the continuity is unproven; see raftkv manual backups#gaps")
+        }
+        GapCause::Missed(Continuity::Contradicted) => {
+            ("missed", "the later data has another history, as after a start on old copies of the data directories")
+        }
         GapCause::Lost => ("lost", "changes are damaged or missing"),
     }
 }

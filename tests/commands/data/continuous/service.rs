@@ -103,10 +103,14 @@ fn a_gap_is_recorded_only_if_no_node_has_the_changes() {
 
     let report = report(&site, "");
     assert_eq!((spans(&report), &report["gaps"][0]["cause"]), (vec![(0, 6), (9, 11)], &"missed".into()));
-    site.expect("raftkv verify backup", 0, "gap: the service has missed changes");
+    assert_eq!(report["gaps"][0]["continuity"], "proven");
+    site.expect("raftkv verify backup", 0, "gap: the service has missed changes\n");
     assert_counted(&site, "", &[6, 9, 10]);
     let refused = site.expect("raftkv restore backup --data-dir new --to 7", 1, "the nearest moments are revision 6 (");
     assert!(refused.contains(" and revision 9 (") && !site.path("new").exists(), "{refused}");
+
+    let _service = Service::start(&site, "--every 1s --keep 1");
+    eventually("the files before the gap are removed", || spans(&super::report(&site, "")) == [(11, 11)]);
 }
 
 #[test]
