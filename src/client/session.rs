@@ -19,7 +19,7 @@
 use std::time::{Duration, Instant};
 
 use raftkv_api as api;
-use raftkv_api::{ErrorCode, Outcome, Request, WriteId};
+use raftkv_api::{ErrorCode, Instruction, Outcome, Request, RoutineResult, WriteId};
 use raftkv_base::SessionId;
 use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::TRANSACTIONS_LEVEL;
@@ -89,6 +89,18 @@ impl Client {
         }
     }
 
+    /// Runs a writing routine with a number in the client's session, so that a lost answer does not end the call. [`Client::call`]
+    /// gives a routine no number, because a session can't keep the result of every routine.
+    #[doc(hidden)]
+    pub fn run_in_session(&mut self, root: Instruction) -> Result<RoutineResult, Error> {
+        let request = Request::from(root);
+        request.check().map_err(Error::Refused)?;
+        match self.write_at_most_once(&request)? {
+            Outcome::Routine(result) => Ok(*result),
+            other => Err(self.on_mismatched_answer(&request, &other)),
+        }
+    }
+
     /// Sends `write` until a node answers it. The write gets a number in the client's session, unless the caller has
     /// numbered it already.
     pub(super) fn write_at_most_once(&mut self, write: &Request) -> Result<Outcome, Error> {
@@ -110,7 +122,8 @@ impl Client {
         pending: &mut PendingWrite,
         deadline: Deadline<'_>,
     ) -> Result<Outcome, Failure> {
-        if takes_number(write) && pending.numbered.is_none() {
+        let needs_number = takes_number(write) || matches!(write, Request::Routine(_));
+        if needs_number && pending.numbered.is_none() {
             let Some(id) = self.next_write_id(deadline)? else {
                 // Without a session, an unknown outcome is final.
                 return self.attempt(write, deadline);

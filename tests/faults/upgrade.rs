@@ -137,7 +137,7 @@ fn a_cluster_is_upgraded_under_load_one_node_after_the_other() {
 
 /// For each release: its data format, and the commands that its nodes were the first to serve, with a part of their output.
 /// `$ROUND` keeps the keys and files of two runs apart.
-const COMMANDS: [(u32, &[(&str, &str)]); 7] = [
+const COMMANDS: [(u32, &[(&str, &str)]); 8] = [
     (
         2,
         &[
@@ -162,7 +162,6 @@ const COMMANDS: [(u32, &[(&str, &str)]); 7] = [
             ("raftkv lock $ROUND/lock -- echo held", "held"),
             ("raftkv export", "/a first"),
             ("raftkv export $ROUND/ --json", "\"value\":\"first\""),
-            ("echo PUT $ROUND/in imported | raftkv import && raftkv get $ROUND/in", "imported"),
             (
                 "raftkv backup $ROUND.backup && raftkv verify $ROUND.backup && raftkv export --from $ROUND.backup",
                 "/a first",
@@ -172,6 +171,7 @@ const COMMANDS: [(u32, &[(&str, &str)]); 7] = [
             ("raftkv scrub && raftkv snapshot && raftkv support $ROUND.tar.gz", ""),
         ],
     ),
+    (7, &[("echo PUT $ROUND/in imported | raftkv import && raftkv get $ROUND/in", "imported")]),
     (
         11,
         &[

@@ -360,15 +360,8 @@ fn an_import_goes_on_after_the_death_of_the_leader() {
     // A pause could let the import end before the kill.
     repeat_until("the import begins", WAIT_MAX, || client.get("key/00000").unwrap().is_some());
     cluster.kill(leader);
-    let mut output = finish(import, b"");
-    let mut interruptions = 0;
-    while output.status.code() != Some(0) {
-        let said: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
-        assert!(said["error"]["code"] == "outcome_unknown" && interruptions < 10, "{said}");
-        interruptions += 1;
-        output = run(&cluster, &["import", path, "--json", "--skip", &said["skip"].to_string()], "");
-    }
-    common::report(&format!("a leader killed during an import: {interruptions} interruptions"));
+    let output = finish(import, b"");
+    assert!(output.status.success(), "{}", text(&output.stdout));
     assert!(without_marks(succeed(&cluster, &["export"], "")) == lines, "a key is missing or has another value");
 }
 

@@ -5,9 +5,8 @@ use std::path::Path;
 
 use bytes::Bytes;
 use clap::Args;
-use raftkv_api::{Outcome, Request, WriteId};
 use raftkv_base::{Revision, counted};
-use raftkv_client::{Client, Error};
+use raftkv_client::Client;
 
 use super::import_plan::{ImportPlan, OtherKeys};
 use super::import_report::{Values, print_plan, print_result};
@@ -116,15 +115,11 @@ impl FolderImport<'_> {
 
 /// Returns the revision of the import.
 fn write(client: &mut Client, plan: &ImportPlan) -> Result<Revision, Failure> {
-    // With a number in a session, the client repeats the routine after a lost answer, and gets the result of its first run.
-    let id = WriteId { session: client.open_session()?, number: 1, confirmed: 0 };
-    match client.call(&Request::from(plan.routine()).numbered(Some(id)))? {
-        Outcome::Routine(result) if result.returned.has_held() => Ok(result.revision),
-        Outcome::Routine(_) => {
-            let message = "another client has changed the prefix since the comparison, so this import has changed nothing; \
-                           run it again to see the new differences";
-            Err(Failure { exit: Exit::Unmet, ..Failure::new("changed", message) })
-        }
-        _ => Err(Error::Refused(raftkv_api::Error::unexpected_reply()).into()),
+    let result = client.run_in_session(plan.routine())?;
+    if result.returned.has_held() {
+        return Ok(result.revision);
     }
+    let message = "another client has changed the prefix since the comparison, so this import has changed nothing; run it \
+                   again to see the new differences";
+    Err(Failure { exit: Exit::Unmet, ..Failure::new("changed", message) })
 }

@@ -10,7 +10,6 @@ use raftkv_api::{Expiry, Instruction, Operation, Outcome};
 use raftkv_client::{Client, Error};
 
 use crate::keys::batched_writes::ListedWrite;
-use crate::past;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyWrite {
@@ -34,11 +33,11 @@ impl KeyWrite {
 
 impl ListedWrite for KeyWrite {
     fn send_list(client: &mut Client, writes: &[KeyWrite]) -> Result<Vec<Outcome>, Error> {
-        let result = past::run(client, Instruction::all(writes.iter().map(KeyWrite::instruction).collect()))?;
+        let result = client.run_in_session(Instruction::all(writes.iter().map(KeyWrite::instruction).collect()))?;
         Ok(vec![Outcome::Put { revision: result.revision }; writes.len()])
     }
 
     fn send_alone(&self, client: &mut Client) -> Result<Outcome, Error> {
-        Ok(Outcome::Put { revision: past::run(client, self.instruction())?.revision })
+        Ok(Outcome::Put { revision: client.run_in_session(self.instruction())?.revision })
     }
 }
