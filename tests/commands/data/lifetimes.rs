@@ -1,5 +1,7 @@
 //! No export and no import turns a key with a TTL or lease into a permanent key.
 
+use raftkv::base::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+
 use crate::common::site::Site;
 
 /// `a/brief` has an hour left, `a/leased` has two hours, and `a/plain` is permanent.
@@ -48,7 +50,7 @@ fn each_kind_of_export_carries_the_time_that_a_key_has_left() {
 }
 
 #[test]
-fn a_stored_key_keeps_its_lifetime_unless_the_text_states_a_ttl() {
+fn a_stored_key_keeps_its_lease_and_gets_only_a_stated_ttl() {
     let site = site();
     site.succeed("mkdir files; for name in brief leased plain; do printf file > files/$name; done");
     for (import, value) in [
@@ -61,5 +63,28 @@ fn a_stored_key_keeps_its_lifetime_unless_the_text_states_a_ttl() {
         assert_eq!(hours_left(&site, "a/"), [Some(1), Some(2), None], "{import}");
     }
     site.succeed("printf 'TTL 3h PUT a/%s v\\n' brief leased plain | raftkv import");
-    assert_eq!(hours_left(&site, "a/"), [Some(3); 3]);
+    assert_eq!(hours_left(&site, "a/"), [Some(3), Some(2), Some(3)]);
+    assert_eq!(site.succeed("raftkv get a/leased"), "v\n");
+}
+
+#[test]
+fn an_import_takes_no_key_from_its_lease() {
+    let site = Site::prepare(1).start(&[]);
+    let lease = site.succeed("raftkv lease grant 1h");
+    let lease = lease.trim();
+    site.succeed(&format!("raftkv put --lease {lease} lock/a/{lease} holder; raftkv put lock/other 1"));
+    site.succeed("raftkv export lock/a/ | raftkv import; raftkv export --json | raftkv import");
+    site.succeed("mkdir files; printf 1 > files/new");
+    site.expect("raftkv import files --prefix lock/ --delete --yes", 0, "1 to delete.\n1 key has no file");
+    assert_eq!(site.succeed("raftkv list lock/"), format!("lock/a/{lease}\nlock/new\n"));
+    site.succeed(&format!("raftkv lease revoke {lease}"));
+    assert_eq!(site.succeed("raftkv list lock/"), "lock/new\n");
+}
+
+#[test]
+fn the_largest_value_can_have_a_ttl() {
+    let site = Site::prepare(1).start(&[]);
+    let line = format!("TTL 1h PUT {} {}\n", "k".repeat(KEY_BYTES_MAX), "v".repeat(VALUE_BYTES_MAX));
+    std::fs::write(site.path("large"), line).unwrap();
+    site.expect("raftkv import large", 0, "1 key written");
 }

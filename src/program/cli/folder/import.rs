@@ -21,7 +21,7 @@ const READINGS_MAX: usize = 3;
 
 #[derive(Args, Debug)]
 pub struct FolderImportArgs {
-    /// With a directory: also delete the keys below --prefix that have no file
+    /// With a directory: also delete the keys below --prefix that have no file, except the keys of leases
     #[arg(long, requires = "file")]
     delete: bool,
 

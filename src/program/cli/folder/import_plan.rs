@@ -23,6 +23,7 @@ use crate::past::{present_keys, run};
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum OtherKeys {
     Keep,
+    /// Spares the keys of leases. The holder of a lock would not notice the loss of its key, so a second holder could start.
     Delete,
 }
 
@@ -68,8 +69,9 @@ impl ImportPlan {
             plan.stored_keys += page.differences.len();
             check_key_count(plan.stored_keys)?;
             for Difference { key, new: stored, .. } in page.differences {
+                let has_lease = matches!(stored, Some(KeyState { expiry: PastExpiry::Lease(_), .. }));
                 match files.remove(&key) {
-                    None if other_keys == OtherKeys::Keep => {
+                    None if other_keys == OtherKeys::Keep || has_lease => {
                         plan.kept_keys.insert(key);
                     }
                     file => plan.compare(key, stored, file)?,

@@ -46,7 +46,7 @@ pub fn print_plan(plan: &ImportPlan, values: Values, json: bool) -> Exit {
     text += &format!("{added} to add, {changed} to change, {deleted} to delete.\n");
     if !plan.kept_keys.is_empty() {
         let keys = counted(plan.kept_keys.len() as u64, "key has", "keys have");
-        text += &format!("{keys} no file; --delete deletes such keys below a --prefix.\n");
+        text += &format!("{keys} no file; --delete deletes such keys below a --prefix, unless they have a lease.\n");
     }
     emit(text.as_bytes())
 }

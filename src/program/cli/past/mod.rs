@@ -26,7 +26,7 @@ use raftkv_client::{Client, Error};
 use crate::failure::{Failure, run_interruptible};
 use crate::keys::single::bytes;
 
-fn unexpected() -> Error {
+pub(crate) fn unexpected() -> Error {
     Error::Refused(api::Error::unexpected_reply())
 }
 

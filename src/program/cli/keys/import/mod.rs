@@ -61,8 +61,8 @@ const INTERRUPT_CHECK: Duration = Duration::from_millis(50);
 #[derive(Args, Debug)]
 #[command(after_help = "\
 The command reads the exports of raftkv, Consul and etcd, and JSON Lines: {\"key\": \"a\", \"value\": \"1\"}, with \"ttl_ms\" \
-for a key that expires. Bytes can be written as {\"hex\": \"00ff\"} or {\"base64\": \"AP8=\"}. A stored key keeps its TTL or \
-lease, unless the text gives it a TTL. A file is checked before the first write, so a wrong line changes nothing.
+for a key that expires. Bytes can be written as {\"hex\": \"00ff\"} or {\"base64\": \"AP8=\"}. A stored key keeps its lease. It \
+keeps its TTL, unless the text gives it one. A file is checked before the first write, so a wrong line changes nothing.
 
 With a directory, each file becomes a key: --prefix, and then its relative path. The command shows the differences, asks \
 for confirmation, and writes them in one transaction. See raftkv manual coordination.
@@ -296,7 +296,7 @@ impl Import<'_> {
     }
 
     fn take(&mut self, Put { position, write, .. }: Put) -> Result<(), ImportError> {
-        let bytes = write.as_put().cost_bytes();
+        let bytes = write.cost_bytes();
         if self.group.bytes + bytes > self.writes.bytes_max() {
             self.send()?;
         }

@@ -171,7 +171,7 @@ impl Input {
         if let Some(invisible) = self.invisible_from(put.position.line) {
             invisible.warn_once();
         }
-        self.bytes += put.write.as_put().cost_bytes();
+        self.bytes += put.write.cost_bytes();
         self.puts.push(put);
         if self.bytes >= BATCH_BYTES { self.send(None) } else { Ok(()) }
     }
