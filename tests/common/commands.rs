@@ -40,5 +40,5 @@ pub fn text(bytes: &[u8]) -> &str {
 /// The lines of an export without the white space that marks its start and its end.
 pub fn without_marks(export: impl AsRef<[u8]>) -> String {
     let lines = text(export.as_ref()).lines().filter(|line| !line.trim().is_empty());
-    lines.map(|line| format!("{}\n", if line.starts_with('{') { line.trim_end() } else { line })).collect()
+    lines.map(|line| format!("{}\n", if line.trim_start().starts_with('{') { line.trim() } else { line })).collect()
 }

@@ -197,10 +197,27 @@ fn a_file_is_complete_or_absent_and_replaces_no_other() {
     assert_eq!(failed.status.code(), Some(3));
     let refused = run(&cluster, &["import"], &failed.stdout);
     assert!(
-        text(&refused.stderr).contains("line 1: bad_arguments: the export that wrote"),
+        text(&refused.stderr).contains("line 2: bad_arguments: the export that wrote"),
         "{}",
         text(&refused.stderr)
     );
+}
+
+#[test]
+fn an_export_that_is_killed_before_its_first_key_is_no_empty_export() {
+    let cluster = Processes::start(1);
+    for arguments in [&["export"][..], &["export", "--json"]] {
+        let empty = succeed(&cluster, arguments, "");
+        assert_eq!(text(&succeed(&cluster, &["import"], empty)), "0 keys written\n");
+
+        // This server never answers.
+        let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut export = command(&[silent.local_addr().unwrap().to_string()], arguments).spawn().unwrap();
+        let _connection = silent.accept().unwrap();
+        export.kill().unwrap();
+        let refused = run(&cluster, &["import"], export.wait_with_output().unwrap().stdout);
+        assert!(refused.status.code() == Some(1) && text(&refused.stderr).contains("lacks its end"), "{refused:?}");
+    }
 }
 
 /// A node holds only a few images at the same time.
@@ -261,7 +278,11 @@ fn a_backup_file_becomes_the_same_text_as_the_cluster() {
         }
     }
     let refused = run(&cluster, &["export", "--from", secret], "");
-    assert!(refused.status.code() == Some(1) && refused.stdout.starts_with(b"ERR "), "{}", text(&refused.stderr));
+    assert!(
+        refused.status.code() == Some(1) && without_marks(&refused.stdout).starts_with("ERR "),
+        "{}",
+        text(&refused.stderr)
+    );
     // Without a backup, there is nothing to decrypt. The user may expect an encrypted export.
     for options in [&["--passphrase-file", secret][..], &["--key-file", secret], &["--passphrase"]] {
         let refused = run(&cluster, &[&["export"], options].concat(), "");

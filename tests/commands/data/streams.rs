@@ -43,7 +43,7 @@ fn no_name_of_a_stream_lets_a_message_into_the_data() {
         ("backup", r#""$0" verify got"#),
         ("backup --json --key-file key", r#""$0" verify --key-file key got"#),
         ("export --output", r#"printf '%11s\nPUT k v\n%13s\n' '' '' | cmp - got"#),
-        ("export --json --output", r#"echo '{"key":"k","value":"v"}' | cmp - got"#),
+        ("export --json --output", r#"printf '\t \t{"key":"k","value":"v"}\t  \t\n' | cmp - got"#),
         ("support", "gzip --test < got"),
     ] {
         for way in WAYS {
@@ -65,7 +65,8 @@ fn readers_that_leave_or_are_killed_block_no_backup() {
     let begin = || {
         let mut export = command(&cluster.addresses(), &["export"]).spawn().unwrap();
         let mut text = BufReader::new(export.stdout.take().unwrap());
-        assert!(text.fill_buf().unwrap().trim_ascii_start().starts_with(b"PUT a "));
+        text.skip_until(b'\n').expect("the start mark is a line");
+        assert!(text.fill_buf().unwrap().starts_with(b"PUT a "));
         (export, text)
     };
     // This image is the oldest, so it would give way if the exports did not release theirs.

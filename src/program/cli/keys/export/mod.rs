@@ -8,6 +8,9 @@
 //! | `source` | collects the keys with their TTLs, from a cluster or a backup |
 //! | `marks` | the start and the end of the text |
 //!
+//! The start mark comes first, before the keys are collected. Otherwise a killed export could leave an empty text, which is a
+//! valid input for an import.
+//!
 //! If the export fails, its last line in a stream is an error (`ERR ...`, or an object with `error`), which no reader accepts. A
 //! killed export can't write that line. So each write stops short of a line end, for the readers that don't know the marks.
 
@@ -19,7 +22,7 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use bytes::BytesMut;
+use bytes::{BufMut, BytesMut};
 use clap::Args;
 use raftkv_api as api;
 use raftkv_api::ErrorCode;
@@ -113,6 +116,10 @@ impl ExportArgs {
     pub fn reads_backup(&self) -> bool {
         self.from.is_some()
     }
+
+    fn format(&self) -> Format {
+        if self.json { Format::Json } else { Format::Text }
+    }
 }
 
 /// The file of `--from`.
@@ -153,19 +160,25 @@ pub fn run(args: ExportArgs) -> Exit {
         return export_folder(path, &args);
     }
     let destination = Destination::claim(args.output.as_deref().unwrap_or(Path::new("-")));
+    // Opening a backup may take long, and a killed export leaves its stream to the reader.
+    let stream = destination.is_stream().then(|| begin(&args, &destination));
     // Before the signals are caught, so that they still end a prompt for a passphrase.
     let backup = args.from.as_ref().map(|path| open_backup(path, args.to, &args.keys));
     let interrupt = match Interrupt::watch() {
         Ok(interrupt) => interrupt,
         Err(exit) => return exit,
     };
-    let if_exists = if args.force { IfExists::Replace } else { IfExists::Refuse };
-    let exit = match destination.open(if_exists) {
-        Ok(file) => export(&args, backup, &interrupt, &destination, file),
-        Err(error) => refused(&error),
+    let exit = match stream.unwrap_or_else(|| begin(&args, &destination)) {
+        Ok(text) => export(&args, backup, &interrupt, &destination, text),
+        Err(error) => unwritten(&error, &destination),
     };
     interrupt.reraise();
     exit
+}
+
+fn begin(args: &ExportArgs, destination: &Destination) -> io::Result<Text<NewFile>> {
+    let if_exists = if args.force { IfExists::Replace } else { IfExists::Refuse };
+    Text::begin(destination.open(if_exists)?, args.format())
 }
 
 fn export_folder(path: &Path, args: &ExportArgs) -> Exit {
@@ -203,12 +216,11 @@ fn export(
     backup: Option<Opened>,
     interrupt: &Interrupt,
     destination: &Destination,
-    mut file: NewFile,
+    mut text: Text<NewFile>,
 ) -> Exit {
     // A bar would disturb a pager, or the text itself on a terminal.
     let is_file = || fstat(io::stdout()).is_ok_and(|found| FileType::from_raw_mode(found.st_mode).is_file());
     let has_bar = !destination.is_terminal() && (!destination.is_stdout() || is_file());
-    let mut text = Text::new(&mut file, if args.json { Format::Json } else { Format::Text });
     let collected = collect(args, backup, interrupt, has_bar.then(|| Progress::new("export")));
     let exported = collected.and_then(|keys| text.write_all(keys));
     let revision = match exported {
@@ -230,7 +242,7 @@ fn export(
             return Exit::from(&error);
         }
     };
-    let Text { keys, bytes, .. } = text;
+    let Text { sink: file, keys, bytes, .. } = text;
     if let Err(error) = file.publish() {
         return refused(&error);
     }
@@ -282,8 +294,8 @@ fn report(args: &ExportArgs, destination: &Destination, keys: u64, bytes: u64, r
 }
 
 /// Writes keys as lines.
-struct Text<'a> {
-    sink: &'a mut dyn Write,
+struct Text<W> {
+    sink: W,
     format: Format,
     /// Lines that are not written yet.
     lines: BytesMut,
@@ -291,22 +303,28 @@ struct Text<'a> {
     bytes: u64,
 }
 
-impl Text<'_> {
-    fn new(sink: &mut dyn Write, format: Format) -> Text<'_> {
-        Text { sink, format, lines: BytesMut::new(), keys: 0, bytes: 0 }
+impl<W: Write> Text<W> {
+    /// Writes the start mark.
+    fn begin(sink: W, format: Format) -> io::Result<Text<W>> {
+        let mut text = Text { sink, format, lines: Mark::Start.bytes(format).into(), keys: 0, bytes: 0 };
+        if format != Format::Json {
+            text.lines.put_u8(b'\n');
+        }
+        text.write(text.lines.len())?;
+        text.sink.flush()?;
+        Ok(text)
     }
 
     /// Writes all lines, and returns the revision of the data.
     fn write_all(&mut self, mut keys: ExportedKeys) -> Result<Revision, ExportError> {
-        while let Some(key) = keys.next() {
-            let start = (self.keys == 0).then_some(Mark::Start);
-            let end = (keys.left == 0).then_some(Mark::End);
-            self.add(&key?, start, end);
+        for key in &mut keys {
+            self.add(&key?);
             if self.lines.len() >= WRITE_BYTES {
-                self.flush()?;
+                self.flush().map_err(ExportError::Sink)?;
             }
         }
-        self.write(self.lines.len())?;
+        self.add_end_mark();
+        self.write(self.lines.len()).map_err(ExportError::Sink)?;
         Ok(keys.revision)
     }
 
@@ -317,46 +335,44 @@ impl Text<'_> {
         let _ = self.write(self.lines.len());
     }
 
-    fn add(&mut self, key: &ExportedKey, start: Option<Mark>, end: Option<Mark>) {
+    fn add(&mut self, key: &ExportedKey) {
         self.keys += 1;
         if self.format == Format::Json {
-            // A single object needs no marks, because its brace ends it.
-            return self.add_object(key, start.xor(end));
+            return self.add_object(key);
         }
-        self.add_mark_line(start);
         if let Some(ttl) = key.ttl {
             self.lines.extend_from_slice(format!("TTL {}ms ", ttl.as_millis()).as_bytes());
         }
         raftkv_wire::write_put(&key.key, &key.value, &mut self.lines);
-        self.add_mark_line(end);
     }
 
-    fn add_mark_line(&mut self, mark: Option<Mark>) {
-        if let Some(mark) = mark {
-            self.lines.extend([mark.line(), b"\n"].concat());
-        }
-    }
-
-    fn add_object(&mut self, ExportedKey { key, value, ttl }: &ExportedKey, mark: Option<Mark>) {
+    fn add_object(&mut self, ExportedKey { key, value, ttl }: &ExportedKey) {
         output::record_line(key, value, &mut self.lines);
-        self.lines.truncate(self.lines.len() - b"}\n".len());
         if let Some(ttl) = ttl {
-            self.lines.extend_from_slice(format!(",\"ttl_ms\":{}", ttl.as_millis()).as_bytes());
+            self.lines.truncate(self.lines.len() - b"}\n".len());
+            self.lines.extend_from_slice(format!(",\"ttl_ms\":{}}}\n", ttl.as_millis()).as_bytes());
         }
-        for ending in [b"}", mark.map(Mark::after_object).unwrap_or_default(), b"\n"] {
-            self.lines.extend_from_slice(ending);
-        }
+    }
+
+    /// In JSON, the mark precedes the last line end, which no write has taken yet.
+    fn add_end_mark(&mut self) {
+        let line_end = match self.format {
+            Format::Json => self.lines.split_off(self.lines.len().saturating_sub(1)),
+            Format::Text | Format::Raw => BytesMut::from("\n"),
+        };
+        self.lines.extend_from_slice(Mark::End.bytes(self.format));
+        self.lines.extend_from_slice(&line_end);
     }
 
     /// The end of the last line waits for the next write: its LF, and the brace of an object.
-    fn flush(&mut self) -> Result<(), ExportError> {
+    fn flush(&mut self) -> io::Result<()> {
         let held_bytes = if self.format == Format::Json { 2 } else { 1 };
         self.write(self.lines.len().saturating_sub(held_bytes))
     }
 
-    fn write(&mut self, bytes: usize) -> Result<(), ExportError> {
+    fn write(&mut self, bytes: usize) -> io::Result<()> {
         self.bytes += bytes as u64;
-        self.sink.write_all(&self.lines.split_to(bytes)).map_err(ExportError::Sink)
+        self.sink.write_all(&self.lines.split_to(bytes))
     }
 }
 
@@ -368,10 +384,10 @@ mod tests {
     fn a_killed_export_does_not_end_with_a_whole_line() {
         for (format, expected) in [(Format::Text, "PUT a 1"), (Format::Json, r#"{"key":"a","value":"1""#)] {
             let mut written = Vec::new();
-            let mut text = Text::new(&mut written, format);
-            text.add(&ExportedKey { key: b"a".into(), value: b"1".into(), ttl: None }, None, None);
+            let mut text = Text::begin(&mut written, format).unwrap();
+            text.add(&ExportedKey { key: b"a".into(), value: b"1".into(), ttl: None });
             assert!(text.flush().is_ok() && text.flush().is_ok());
-            assert_eq!(written, expected.as_bytes());
+            assert_eq!(written.trim_ascii_start(), expected.as_bytes());
         }
     }
 }

@@ -77,7 +77,7 @@ pub struct ExportedKey {
 pub struct ExportedKeys {
     pub revision: Revision,
     /// The number of keys that the iterator has not returned yet.
-    pub left: u64,
+    left: u64,
     pairs: BufReader<SpooledTempFile>,
     lifetimes: Lifetimes,
 }

@@ -6,14 +6,14 @@ use raftkv_api::{Error, Request};
 use raftkv_wire::Quotes;
 
 use super::commands::{self, CR_ALONE};
-use super::cut::{CUT, CUT_OR_UNENDED, END_MISSING, InputCompleteness, TextShape};
+use super::cut::{CUT, CUT_OR_UNENDED, InputCompleteness, TextShape};
 use super::objects::{Entry, Object, Objects, Within, is_same_name, why};
 use super::records::{Input, InputPosition, Put, RECORD_BYTES_MAX};
 use super::scanner::Scanner;
 use super::write::KeyWrite;
 use super::{ImportError, wrong};
 use crate::input::lines::Ending;
-use crate::keys::export::marks::Mark;
+use crate::keys::export::marks::{END_MISSING, ExportPosition};
 
 /// Most keys of etcd without a value that wait for a key with a value.
 const VALUELESS_MAX: usize = 10_000;
@@ -61,8 +61,7 @@ pub struct Reader<'a> {
     rules: Rules,
     shape: TextShape,
     objects: Objects,
-    /// An export has begun with its mark, and has not ended yet.
-    is_in_export: bool,
+    export_position: ExportPosition,
     /// `jq -c '.[]'` has put the header of etcd's answer on a line. The other fields follow without their names.
     is_after_header: bool,
     /// The first writes, while none of them has a value. Empty values must not replace real ones by mistake.
@@ -76,7 +75,7 @@ impl Reader<'_> {
             rules,
             shape,
             objects: Objects::default(),
-            is_in_export: false,
+            export_position: ExportPosition::Outside,
             is_after_header: false,
             valueless: Some(Vec::new()),
         }
@@ -85,14 +84,17 @@ impl Reader<'_> {
     /// Reads the input to its end, or to its first fault.
     pub fn read(mut self) -> Result<(), ImportError> {
         while let Some(line) = self.input.next_part()? {
-            self.follow_marks(raftkv_wire::without_mark(&line))?;
+            self.export_position = self.export_position.after(&line, self.input.ending());
+            if self.export_position == ExportPosition::AtCut {
+                break;
+            }
             if self.input.line() <= self.rules.skip {
                 self.shape.add_skipped(&line);
             } else {
                 self.read_line(line.slice_ref(raftkv_wire::without_mark(&line)))?;
             }
         }
-        if self.is_in_export {
+        if self.export_position != ExportPosition::Outside {
             return self.input.refuse(END_MISSING);
         }
         // Nobody lists one key without its value, so a single value is empty.
@@ -102,21 +104,12 @@ impl Reader<'_> {
         self.emit_valueless()
     }
 
-    /// Refuses a line that shows the cut of an export: a line without a line end, or the start of the next export.
-    fn follow_marks(&mut self, line: &[u8]) -> Result<(), ImportError> {
-        match Mark::in_line(line) {
-            Some(Mark::End) => self.is_in_export = false,
-            Some(Mark::Start) if !self.is_in_export => self.is_in_export = true,
-            None if !self.is_in_export || self.input.ending() != Ending::Missing => {}
-            Some(Mark::Start) | None => return self.input.refuse(END_MISSING),
-        }
-        Ok(())
-    }
-
     fn read_line(&mut self, line: Bytes) -> Result<(), ImportError> {
         commands::check_kind(&line).map_err(|error| self.input.stop(error))?;
         let text = line.trim_ascii();
         match text.first() {
+            // The marks of JSON without an object. A command may not have tabs.
+            None if line.contains(&b'\t') => Ok(()),
             Some(b'{') => self.read_object_line(line),
             Some(b'[') if !commands::is_heading(text) => self.read_document(line),
             // The fields `more` and `count`.

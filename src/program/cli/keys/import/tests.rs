@@ -9,7 +9,7 @@ use raftkv_base::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use super::objects::base64;
 use super::*;
 use crate::keys::export::marks::Mark;
-use crate::output::record_line;
+use crate::output::{Format, record_line};
 
 type KeyAndValue = (Vec<u8>, Vec<u8>);
 type WriteLine = fn(&[u8], &[u8], &mut BytesMut);
@@ -152,20 +152,20 @@ fn a_lifetime_is_read_or_refused() {
 
 #[test]
 fn an_export_with_its_start_mark_needs_its_end_mark() {
-    let [start, end] = [Mark::Start, Mark::End].map(|mark| str::from_utf8(mark.line()).unwrap());
+    let [start, end] = [Mark::Start, Mark::End].map(|mark| str::from_utf8(mark.bytes(Format::Text)).unwrap());
     let lines = format!("{start}\nPUT a 1\nTTL 2s PUT b 22\n{end}\n");
-    let [start, end] = [Mark::Start, Mark::End].map(|mark| str::from_utf8(mark.after_object()).unwrap());
-    let objects = format!("{{\"key\":\"a\",\"value\":1}}{start}\n{{\"key\":\"b\",\"value\":22}}{end}\n");
-    for whole in [lines, objects] {
-        let first_line_bytes = whole.find('\n').unwrap() + 1;
-        for length in first_line_bytes..whole.len() - 1 {
+    let [start, end] = [Mark::Start, Mark::End].map(|mark| str::from_utf8(mark.bytes(Format::Json)).unwrap());
+    let objects = format!("{start}{{\"key\":\"a\",\"value\":1}}\n{{\"key\":\"b\",\"value\":22}}{end}\n");
+    assert_eq!(all(format!("{start}{end}{objects}{start}{end}")).unwrap().len(), 2);
+    for (whole, mark_bytes) in [(lines, 12), (objects, start.len())] {
+        for length in mark_bytes..whole.len() - 1 {
             for skip in [0, 1] {
                 let read = puts(&whole.as_bytes()[..length], Rules { skip, ..Rules::default() });
                 assert!(read.is_err_and(|why| why.contains("lacks its end")), "{:?}", &whole[..length]);
             }
         }
-        assert!(all(format!("{}{whole}", &whole[..first_line_bytes])).unwrap_err().contains("lacks its end"));
-        let trimmed: String = whole.lines().map(|line| format!("{}\n", line.trim_end())).collect();
+        assert!(all(format!("{}{whole}", &whole[..mark_bytes])).unwrap_err().contains("lacks its end"));
+        let trimmed: String = whole.lines().map(|line| format!("{}\n", line.trim())).collect();
         for text in [&whole, &trimmed, &whole.replace('\n', "\r\n"), &format!("\u{feff}{whole}")] {
             assert_eq!(all(text), pairs(&[("a", "1"), ("b", "22")]), "{text:?}");
         }
