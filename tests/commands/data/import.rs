@@ -55,3 +55,12 @@ fn an_export_without_its_last_lines_is_refused_and_a_filtered_one_is_stored() {
     site.expect("raftkv export k/1 --json | raftkv import", 0, "1 key written");
     assert_eq!(site.succeed("raftkv export k/ | raftkv client"), "OK\n".repeat(5));
 }
+
+#[test]
+fn a_script_stores_no_cut_value_of_an_export_and_misses_its_end() {
+    let site = Site::prepare(1).start(&[]);
+    site.succeed("raftkv put a 1; raftkv put b 123456; raftkv export > whole; raftkv delete a; raftkv delete b");
+    site.expect("head -c 29 whole | raftkv client", 1, "lacks its end");
+    assert_eq!(site.succeed("raftkv export").trim(), "PUT a 1");
+    site.expect("head -3 whole | raftkv client", 1, "lacks its end");
+}

@@ -18,7 +18,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use raftkv_api as api;
-use raftkv_api::{Handling, Operation, Outcome, PagedScan, ReadBy, Request};
+use raftkv_api::{ErrorCode, Handling, Operation, Outcome, PagedScan, ReadBy, Request};
 use raftkv_base::limits::{PAGE_KEYS_DEFAULT, WRITES_MAX};
 use raftkv_client::{Error, ScriptWriter};
 use raftkv_wire::{LineCommand, LineForm};
@@ -26,8 +26,9 @@ use raftkv_wire::{LineCommand, LineForm};
 use super::interpreter::{Command, Flow, Printer, PromptInterpreter};
 use super::secrets::{LineContext, masked_message};
 use crate::Exit;
-use crate::input::lines::{Lines, Next, Wait};
+use crate::input::lines::{Ending, Lines, Next, Wait};
 use crate::keys::batched_writes::BatchedWrites;
+use crate::keys::export::marks::{END_MISSING, ExportPosition};
 use crate::output::print_error;
 use crate::tips;
 use raftkv_args::invisible::Invisible;
@@ -63,10 +64,11 @@ pub fn run(
         reads_max: READS_MAX,
         refusal: None,
     };
+    let mut export_position = ExportPosition::Outside;
     loop {
         let wait = if script.group.items.is_empty() { Wait::ForLine } else { Wait::No };
         let next = match lines.next(wait) {
-            Ok(next) => next,
+            Ok(next) => refuse_cut_export(next, lines.ending(), &mut export_position),
             Err(error) => {
                 script.run_group()?;
                 return Err(error);
@@ -93,6 +95,19 @@ pub fn run(
         if is_last || flow == Flow::Leave {
             return Ok(());
         }
+    }
+}
+
+/// Turns the cut line of an export, or its missing end, into a fault of the input.
+fn refuse_cut_export(next: Next, ending: Ending, position: &mut ExportPosition) -> Next {
+    if let Next::Line(line) = &next {
+        *position = position.after(line, ending);
+    }
+    match (&next, *position) {
+        (_, ExportPosition::AtCut) | (Next::End, ExportPosition::Inside) => {
+            Next::Fault(api::Error::new(ErrorCode::BadArguments, END_MISSING))
+        }
+        _ => next,
     }
 }
 
