@@ -43,6 +43,21 @@ fn a_command_that_works_is_no_refusal() {
 }
 
 #[test]
+fn the_export_of_a_prefix_takes_an_image_of_only_that_prefix() {
+    let mut cluster = Processes::prepare(1);
+    let audit = path(&cluster, "audit");
+    cluster.add_options(1, &["--audit-log", &audit]);
+    cluster.start_all();
+    let root = protect(&cluster);
+    root.succeed("put --ttl 1h invoices/1 open");
+    assert!(root.succeed("export invoices/").contains("ms PUT invoices/1 open"));
+    cluster.stop(1);
+    let lines = std::fs::read_to_string(audit).unwrap();
+    let images: Vec<&str> = lines.lines().filter(|line| line.contains("\"backup\"")).collect();
+    assert!(matches!(images[..], [image] if image.contains("invoices/")), "{lines}");
+}
+
+#[test]
 fn a_user_sees_its_rights_with_a_secret_from_the_file_of_a_variable() {
     let cluster = Processes::start(1);
     let root = protect(&cluster);

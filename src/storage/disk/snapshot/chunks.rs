@@ -1,8 +1,12 @@
 //! Makes the chunks of a state, one after the other. A snapshot file and an image for a client have the same format.
+//!
+//! The image of a prefix has only the auxiliary items that an export needs for its TTLs. These items precede the records, and
+//! the second chunk is of their kind even if it is empty. An export notices by this chunk that the node has not left them out,
+//! as a node of 0.3.5 does.
 
 use bytes::Bytes;
 use raftkv_base::lowered;
-use raftkv_kv::{AuxiliaryCursor, Frozen};
+use raftkv_kv::{AuxiliaryCursor, BackupItem, Frozen};
 
 use super::format::{
     CHUNK_HEADER_BYTES, ChunkKind, ITEM_HEADER_BYTES, SnapshotAbout, about_chunk, put_item, put_record, record_bytes,
@@ -10,6 +14,9 @@ use super::format::{
 };
 use crate::limits::SNAPSHOT_CHUNK_BYTES;
 use crate::wal::sector::BLOCK_BYTES;
+
+/// Most items that one chunk visits. The image of a prefix may leave out nearly all of them.
+const VISITED_ITEMS_MAX: usize = 64 * 1024;
 
 /// A state of which the next chunks are still to be made. Each chunk frees its records.
 #[derive(Debug)]
@@ -46,7 +53,9 @@ impl ChunkMaker {
         }
         let mut chunk = Vec::with_capacity(SNAPSHOT_CHUNK_BYTES + BLOCK_BYTES as usize);
         chunk.resize(CHUNK_HEADER_BYTES, 0);
-        let kind = if self.put_records(&mut chunk) {
+        let kind = if !self.prefix.is_empty() && self.records == 0 && (self.put_items(&mut chunk) || number == 1) {
+            ChunkKind::Auxiliary
+        } else if self.put_records(&mut chunk) {
             ChunkKind::Records
         } else if self.prefix.is_empty() && self.put_items(&mut chunk) {
             ChunkKind::Auxiliary
@@ -80,17 +89,22 @@ impl ChunkMaker {
         self.records
     }
 
-    /// Appends the next items of the auxiliary state. Returns false if there are none.
+    /// Visits the next items of the auxiliary state, and appends those of the image. Returns false if there are none to visit.
     fn put_items(&mut self, chunk: &mut Vec<u8>) -> bool {
+        let mut visited = 0;
         self.state.auxiliary_items(&mut self.cursor, |item| {
             let is_first = chunk.len() == CHUNK_HEADER_BYTES;
             let fits = is_first || chunk.len() + ITEM_HEADER_BYTES + item.len() <= lowered!(SNAPSHOT_CHUNK_BYTES);
-            if fits {
+            if !fits || visited == VISITED_ITEMS_MAX {
+                return false;
+            }
+            visited += 1;
+            if self.prefix.is_empty() || states_lifetime(item, &self.prefix) {
                 put_item(chunk, item);
             }
-            fits
+            true
         });
-        chunk.len() > CHUNK_HEADER_BYTES
+        visited > 0
     }
 
     /// The last chunk was made.
@@ -101,6 +115,15 @@ impl ChunkMaker {
     /// Returns the state, which the caller frees in steps.
     pub fn into_state(self) -> Frozen {
         self.state
+    }
+}
+
+/// Whether the TTLs of the keys with `prefix` may depend on `item`.
+fn states_lifetime(item: &[u8], prefix: &[u8]) -> bool {
+    match BackupItem::unpack(item) {
+        Some(BackupItem::Expiring(_, key)) => key.starts_with(prefix),
+        Some(BackupItem::Lease(_)) => true,
+        Some(BackupItem::Access | BackupItem::RedisOnly) | None => false,
     }
 }
 
@@ -128,6 +151,7 @@ mod tests {
             let Ok(content) = content else { panic!("chunk {chunks} can't be read") };
             assert_eq!(matches!(content, ChunkContent::About(_)), chunks == 0);
             assert_eq!(matches!(content, ChunkContent::End { .. }), maker.is_complete());
+            assert_eq!(matches!(content, ChunkContent::Auxiliary(_)), chunks == 1 && !prefix.is_empty());
             chunks += 1;
         }
         (keys, chunks)
@@ -147,7 +171,8 @@ mod tests {
             let (found, chunks) = keys(&store, prefix);
             let expected: Vec<String> = all.iter().filter(|key| key.starts_with(prefix)).cloned().collect();
             assert_eq!(found, expected, "{prefix:?}");
-            assert_eq!(chunks > 3, expected.len() > 260, "{prefix:?} has {chunks} chunks");
+            let item_chunks = usize::from(!prefix.is_empty());
+            assert_eq!(chunks - item_chunks > 3, expected.len() > 260, "{prefix:?} has {chunks} chunks");
         }
     }
 }

@@ -2,11 +2,12 @@
 //!
 //! | source | is used for | because |
 //! |---|---|---|
-//! | an image of all keys | a whole cluster, and a prefix whose pages the cluster refuses | it needs no history |
-//! | pages at one revision | a prefix, and a user without the role `backup` | the image of a prefix lacks the TTLs |
+//! | an image of the prefix | a user who may take images | it needs no history, and the audit log notes it |
+//! | pages at one revision | other users, and a prefix at a node of 0.3.5 | that node's image of a prefix lacks the TTLs |
+//! | an image of all keys | a prefix at such a node, if the cluster refuses the pages | |
 //! | a backup | `--from` | |
 //!
-//! An image states the TTLs after its last value. So the values wait in a temporary file without a name, and only the expiring
+//! An image may state the TTLs after its last value. So the values wait in a temporary file without a name, and only the expiring
 //! keys stay in memory. A slow reader of the export therefore holds no image, and needs no history.
 
 use std::collections::HashMap;
@@ -95,19 +96,25 @@ impl ExportedKeys {
         if !may_take_image {
             return Collector::new(prefix, progress).read_pages(client);
         }
+        match Collector::new(prefix, progress).read_image(client, prefix) {
+            Ok(Some(keys)) => Ok(keys),
+            Ok(None) => ExportedKeys::from_older_node(client, prefix),
+            Err(SourceError::Cluster(error)) if error.is(ErrorCode::PermissionDenied) => {
+                Collector::new(prefix, None).read_pages(client)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    fn from_older_node(client: &mut Client, prefix: &[u8]) -> Result<ExportedKeys, SourceError> {
         // The role `backup` grants only images, and a refused read would appear in the audit log.
-        if !prefix.is_empty() && own::may_read(client, prefix).is_ok_and(|may_read| may_read) {
+        if own::may_read(client, prefix).is_ok_and(|may_read| may_read) {
             match Collector::new(prefix, None).read_pages(client) {
                 Err(SourceError::Cluster(Error::Refused(_))) => {}
                 read => return read,
             }
         }
-        match Collector::new(prefix, progress).read_image(client) {
-            Err(SourceError::Cluster(error)) if error.is(ErrorCode::PermissionDenied) => {
-                Collector::new(prefix, None).read_pages(client)
-            }
-            read => read,
-        }
+        Ok(Collector::new(prefix, None).read_image(client, b"")?.expect("an image of all keys has their TTLs"))
     }
 
     pub fn from_backup(
@@ -206,20 +213,25 @@ impl Collector<'_> {
         self.finish(revision.expect("each range has a first page"))
     }
 
-    fn read_image(mut self, client: &mut Client) -> Result<ExportedKeys, SourceError> {
+    /// `None`: the node has left out the TTLs. In the image of a prefix, they begin with the second chunk.
+    fn read_image(mut self, client: &mut Client, prefix: &[u8]) -> Result<Option<ExportedKeys>, SourceError> {
         let waiting = Waiting::new(client);
-        let mut image = client.image("")?;
+        let mut image = client.image(prefix.to_vec())?;
         drop(waiting);
         let (mut number, mut done) = (0, 0);
         while let Some(chunk) = image.next_chunk()? {
-            self.add_chunk(&chunk, number)
+            let content = self
+                .add_chunk(&chunk, number)
                 .map_err(|why| Error::BadAnswer { address: image.address().to_string(), why })?;
+            if number == 1 && !prefix.is_empty() && !matches!(content, ChunkContent::Auxiliary(_)) {
+                return Ok(None);
+            }
             self.check()?;
             number += 1;
             done += chunk.len() as u64;
             self.report(done, image.bytes());
         }
-        self.finish(image.revision())
+        self.finish(image.revision()).map(Some)
     }
 
     fn read_backup(
@@ -235,15 +247,16 @@ impl Collector<'_> {
         self.finish(image.about().revision)
     }
 
-    fn add_chunk(&mut self, chunk: &[u8], number: u32) -> Result<(), String> {
-        match records_of_chunk(chunk, number, |record| self.add_pair(record.key, record.value))? {
+    fn add_chunk(&mut self, chunk: &[u8], number: u32) -> Result<ChunkContent, String> {
+        let content = records_of_chunk(chunk, number, |record| self.add_pair(record.key, record.value))?;
+        match &content {
             ChunkContent::About(about) => self.lifetimes.now_ms = about.cluster_time_ms,
             ChunkContent::Auxiliary(items) => {
                 items.try_for_each(|item| self.add_part(ImagePart::Item(item))).map_err(|error| error.to_string())?;
             }
             ChunkContent::Records | ChunkContent::End { .. } => {}
         }
-        Ok(())
+        Ok(content)
     }
 
     fn add_part(&mut self, part: ImagePart<'_>) -> Result<(), BadRecord> {
