@@ -48,7 +48,9 @@ fn an_export_without_its_last_lines_is_refused_and_a_filtered_one_is_stored() {
     for format in ["", "--json"] {
         site.succeed(&format!("raftkv export k/ {format} | head -3 > cut"));
         site.expect("raftkv import cut --prefix file/", 1, "lacks its end");
-        site.expect("cat cut | raftkv import --prefix pipe/", 1, "lacks its end");
+        let said = site.expect("cat cut | raftkv import --prefix pipe/", 1, "lacks its end");
+        assert!(said.ends_with("keys were written; import the whole text again\n"), "{said}");
+        site.expect("cat cut | raftkv import --prefix pipe/ --json", 1, "\"skip\":0");
     }
     assert_eq!(site.succeed("raftkv list --count file/"), "0\n");
     site.expect("raftkv export k/ | grep k/1 | raftkv import", 0, "1 key written");

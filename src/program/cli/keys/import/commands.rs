@@ -9,16 +9,13 @@ use raftkv_wire::{Alternative, LineCommand, instead_of};
 use super::write::KeyWrite;
 use super::wrong;
 
-pub const FAILED_EXPORT: &str =
-    "the export that wrote this text has failed here, so the text is incomplete; export it again";
 pub const CR_ALONE: &str =
     "the lines end in CR alone, so they are one long line; end the lines with LF, for example with tr '\\r' '\\n'";
 const FORMS: &str = "an import takes PUT commands and JSON objects";
 const FROM_REDIS: &str = "load it into Redis, and copy the keys with the script in raftkv manual export";
 
 /// Files that people take for the text of an export: their first bytes, and what helps.
-const OTHER_FILES: [(&[u8], &str); 4] = [
-    (b"ERR ", FAILED_EXPORT),
+const OTHER_FILES: [(&[u8], &str); 3] = [
     (b"raftkvBK", "this is a file of raftkv backup; raftkv export --from FILE turns it into text"),
     (b"raftkvEN", "this is an encrypted file of raftkv backup; raftkv export --from FILE turns it into text"),
     (b"age-encryption.org/", "this file is encrypted; decrypt it first: age -d FILE"),

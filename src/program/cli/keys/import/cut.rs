@@ -18,6 +18,8 @@ const TYPED_BYTES_MAX: usize = 4096;
 pub const CUT: &str = "the input ends in the middle of this line, so it is incomplete; export or copy it again";
 pub const CUT_OR_UNENDED: &str = "the input looks like an export, but its last line has no line end, so it was \
                                   probably cut; export or copy it again, or add a line end if the text is complete";
+pub const FAILED_EXPORT: &str =
+    "the export that wrote this text has failed here, so the text is incomplete; export it again";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InputCompleteness {

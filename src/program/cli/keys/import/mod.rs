@@ -108,6 +108,8 @@ struct ImportError {
     /// The line that is wrong, or was refused.
     line: Option<u64>,
     error: Error,
+    /// The text is cut. A new export may have other lines, so `--skip` could leave out keys.
+    needs_new_text: bool,
 }
 
 fn wrong(message: impl Into<String>) -> api::Error {
@@ -116,7 +118,11 @@ fn wrong(message: impl Into<String>) -> api::Error {
 
 impl ImportError {
     fn at(line: u64, error: api::Error) -> ImportError {
-        ImportError { line: Some(line), error: Error::Refused(error) }
+        ImportError { line: Some(line), error: Error::Refused(error), needs_new_text: false }
+    }
+
+    fn cut(line: u64, why: impl Into<String>) -> ImportError {
+        ImportError { needs_new_text: true, ..ImportError::at(line, wrong(why)) }
     }
 
     fn too_long(line: u64) -> ImportError {
@@ -127,7 +133,7 @@ impl ImportError {
     }
 
     fn without_line(error: Error) -> ImportError {
-        ImportError { line: None, error }
+        ImportError { line: None, error, needs_new_text: false }
     }
 }
 
@@ -177,7 +183,7 @@ fn import_text(args: &ImportArgs) -> Exit {
             let mut object = output::error_json(&stop.error);
             object["line"] = json!(stop.line);
             object["keys"] = json!(import.keys);
-            object["skip"] = json!(import.last_line);
+            object["skip"] = json!(if stop.needs_new_text { 0 } else { import.last_line });
             emit_json(&object).max(Exit::from(&stop.error))
         }
         (Err(stop), false) => {
@@ -280,7 +286,7 @@ impl Import<'_> {
         if stored.is_some_and(|stored| stored.value.len() > value.len() && stored.value.starts_with(value)) {
             let why = "the last line has no line end, and its value is the beginning of the stored value, so the input \
                        was probably cut; export or copy it again, or add a line end if the text is complete";
-            return Err(ImportError::at(put.position.line, wrong(why)));
+            return Err(ImportError::cut(put.position.line, why));
         }
         Ok(())
     }
@@ -327,14 +333,14 @@ impl Import<'_> {
                     if error.applied() == Applied::Maybe {
                         self.uncertain = (positions.len() - answered) as u64;
                     }
-                    Err(ImportError { line: Some(line), error })
+                    Err(ImportError { line: Some(line), error, needs_new_text: false })
                 }
             }
         })
     }
 
     /// Says why the import has ended, what is written, and how to go on.
-    fn describe(&self, ImportError { line, error }: &ImportError) -> String {
+    fn describe(&self, ImportError { line, error, needs_new_text }: &ImportError) -> String {
         let code = error.code();
         let why = match (line, error) {
             (_, Error::Interrupted) => "interrupted".to_string(),
@@ -349,6 +355,9 @@ impl Import<'_> {
         }
         let written = counted(self.keys, "key was written", "keys were written");
         let more = if self.uncertain == 0 { String::new() } else { format!(", and perhaps {} more", self.uncertain) };
+        if *needs_new_text {
+            return format!("{why}; {written}{more}; import the whole text again");
+        }
         let last = self.last_line;
         if last == 0 && self.keys > 0 {
             return format!(

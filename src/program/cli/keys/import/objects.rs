@@ -31,8 +31,6 @@ use raftkv_base::limits::TTL_MAX;
 use raftkv_json::hex;
 use serde_json::value::RawValue;
 
-use super::commands::FAILED_EXPORT;
-
 const PLAIN_FIELDS: [&str; 3] = ["key", "value", "ttl_ms"];
 const CONSUL_FIELDS: [&str; 9] =
     ["key", "value", "flags", "namespace", "partition", "session", "lock_index", "create_index", "modify_index"];
@@ -86,6 +84,11 @@ impl Object<'_> {
     /// Whether this is the first line that `jq -c '.[]'` makes of etcd's answer.
     pub fn is_etcd_header(&self) -> bool {
         self.has("cluster_id") && self.has_only(&["cluster_id", "member_id", "revision", "raft_term"])
+    }
+
+    /// Whether this is the last line of an export that has failed.
+    pub fn is_failure(&self) -> bool {
+        self.has("error") && !self.has("key")
     }
 
     pub fn is_true(&self, name: &str) -> bool {
@@ -218,9 +221,6 @@ fn read_ttl(json: &str) -> Result<Duration, String> {
 
 /// Why an object matches no format.
 fn describe_unknown(object: &Object<'_>) -> String {
-    if object.has("error") && !object.has("key") {
-        return FAILED_EXPORT.to_string();
-    }
     let names: Vec<&str> = object.fields.keys().take(NAMES_SHOWN_MAX).map(|name| shown(name)).collect();
     format!(
         "the object needs the fields \"key\" and \"value\", may have \"ttl_ms\", and has {names:?}; convert it with jq: write \

@@ -6,7 +6,7 @@ use raftkv_api::{Error, Request};
 use raftkv_wire::Quotes;
 
 use super::commands::{self, CR_ALONE};
-use super::cut::{CUT, CUT_OR_UNENDED, InputCompleteness, TextShape};
+use super::cut::{CUT, CUT_OR_UNENDED, FAILED_EXPORT, InputCompleteness, TextShape};
 use super::objects::{Entry, Object, Objects, Within, is_same_name, why};
 use super::records::{Input, InputPosition, Put, RECORD_BYTES_MAX};
 use super::scanner::Scanner;
@@ -95,7 +95,7 @@ impl Reader<'_> {
             }
         }
         if self.export_position != ExportPosition::Outside {
-            return self.input.refuse(END_MISSING);
+            return self.input.refuse_cut(END_MISSING);
         }
         // Nobody lists one key without its value, so a single value is empty.
         if self.valueless.as_ref().is_some_and(|held| held.len() > 1) {
@@ -112,6 +112,7 @@ impl Reader<'_> {
             None if line.contains(&b'\t') => Ok(()),
             Some(b'{') => self.read_object_line(line),
             Some(b'[') if !commands::is_heading(text) => self.read_document(line),
+            _ if line.trim_ascii_start().starts_with(b"ERR ") => self.input.refuse_cut(FAILED_EXPORT),
             // The fields `more` and `count`.
             _ if self.is_after_header && text == b"true" => self.input.refuse(MORE_KEYS),
             _ if self.is_after_header && text.iter().all(|byte| byte.is_ascii_digit() || *byte == b'"') => Ok(()),
@@ -132,7 +133,7 @@ impl Reader<'_> {
                 return Ok(());
             }
             Err(error) if ending == Ending::Missing && self.shape.may_begin(line) && may_be_cut(line) => {
-                return self.input.refuse(format!("{CUT}; or, if it was typed: {}", error.message));
+                return self.input.refuse_cut(format!("{CUT}; or, if it was typed: {}", error.message));
             }
             Err(error) => return Err(self.input.stop(error)),
         };
@@ -142,7 +143,7 @@ impl Reader<'_> {
             InputCompleteness::Whole
         };
         if verdict == InputCompleteness::Cut {
-            return self.input.refuse(CUT_OR_UNENDED);
+            return self.input.refuse_cut(CUT_OR_UNENDED);
         }
         self.shape.add_put(line, &write.key, &write.value);
         let write = self.rules.apply(write).map_err(|error| self.input.stop(error))?;
@@ -242,6 +243,9 @@ impl Reader<'_> {
     }
 
     fn take(&mut self, object: &Object<'_>, within: Within, position: InputPosition) -> Result<(), ImportError> {
+        if object.is_failure() {
+            return Err(ImportError::cut(position.line, FAILED_EXPORT));
+        }
         let stop = |error| ImportError::at(position.line, error);
         let Entry { key, value, ttl } = self.objects.read(object, within).map_err(wrong).map_err(stop)?;
         let has_value = value.is_some();

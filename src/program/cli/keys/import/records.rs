@@ -153,6 +153,11 @@ impl Input {
         Err(self.stop(wrong(why)))
     }
 
+    /// Refuses a text that lacks its end.
+    pub fn refuse_cut<T>(&self, why: impl Into<String>) -> Result<T, ImportError> {
+        Err(ImportError::cut(self.line(), why))
+    }
+
     /// An invisible character in the command or object that begins on `line`.
     fn invisible_from(&self, line: u64) -> Option<Invisible> {
         self.invisible.filter(|invisible| invisible.line >= line)
@@ -160,10 +165,8 @@ impl Input {
 
     fn with_invisible(&self, stop: ImportError) -> ImportError {
         match (stop.line.and_then(|line| self.invisible_from(line)), stop.error) {
-            (Some(invisible), Refused(error)) => {
-                ImportError { line: stop.line, error: Refused(invisible.add_to(error)) }
-            }
-            (_, error) => ImportError { line: stop.line, error },
+            (Some(invisible), Refused(error)) => ImportError { error: Refused(invisible.add_to(error)), ..stop },
+            (_, error) => ImportError { error, ..stop },
         }
     }
 

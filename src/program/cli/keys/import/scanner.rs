@@ -119,7 +119,7 @@ impl Scanner {
     }
 
     fn refill(&mut self, input: &mut Input) -> Result<(), ImportError> {
-        self.0 = input.next_part()?.ok_or_else(|| input.stop(wrong(UNCLOSED)))?;
+        self.0 = input.next_part()?.ok_or_else(|| ImportError::cut(input.line(), UNCLOSED))?;
         Ok(())
     }
 }

@@ -33,7 +33,7 @@ fn puts(input: &[u8], rules: Rules) -> Result<Vec<Put>, String> {
             Ok(Next::Put(put)) => puts.push(put),
             Ok(Next::Nothing) => {}
             Ok(Next::End) => return Ok(puts),
-            Err(ImportError { line, error }) => {
+            Err(ImportError { line, error, .. }) => {
                 return Err(format!("{}: {} in {line:?}", error.code(), error.message()));
             }
         }
