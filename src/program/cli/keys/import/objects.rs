@@ -17,6 +17,7 @@
 //! | `{"hex": "00ff"}`, `{"base64": "AP8="}` | these bytes |
 //! | any other object, an array, a number, `true`, `false` | its JSON text, as it is written |
 //! | `null`, `{"hex": null}`, `{"base64": null}` | an error |
+//! | `{"Base64": "AP8="}` and other spellings of the two tags | an error, because both the bytes and the JSON text may be meant |
 //!
 //! A key is one of the first two.
 
@@ -30,6 +31,8 @@ use bytes::Bytes;
 use raftkv_base::limits::TTL_MAX;
 use raftkv_json::hex;
 use serde_json::value::RawValue;
+
+use super::scanner::count_fields;
 
 const PLAIN_FIELDS: [&str; 3] = ["key", "value", "ttl_ms"];
 const CONSUL_FIELDS: [&str; 9] =
@@ -45,6 +48,7 @@ const CONSUL_SESSION: &str = "a session of Consul holds the key, and it would ne
                               jq 'map(select(.Session | not))'";
 const OTHER_KEY_SPACE: &str = "the key has another namespace or partition than the keys before it, so one key could replace \
                                another; import each namespace with its own --prefix";
+const REPEATED_FIELD: &str = "a field occurs twice in one object, so one of its values would be lost; remove one";
 /// Most names of fields that a message shows, and the longest one.
 const NAMES_SHOWN_MAX: usize = 8;
 const NAME_SHOWN_BYTES_MAX: usize = 16;
@@ -60,6 +64,8 @@ pub enum Within {
 
 pub struct Object<'a> {
     fields: BTreeMap<String, &'a RawValue>,
+    /// `fields` has only the last value of a repeated name.
+    repeats_name: bool,
 }
 
 /// Whether two names differ only in their spelling, as `mod_revision` and `modRevision` do.
@@ -72,7 +78,8 @@ pub fn is_same_name(one: &str, other: &str) -> bool {
 impl Object<'_> {
     /// `text` begins with a brace. Otherwise the error could quote it.
     pub fn parse(text: &[u8]) -> serde_json::Result<Object<'_>> {
-        serde_json::from_slice(text).map(|fields| Object { fields })
+        let fields: BTreeMap<_, _> = serde_json::from_slice(text)?;
+        Ok(Object { repeats_name: count_fields(text) > fields.len(), fields })
     }
 
     /// Whether this is the whole answer of etcd. An answer without keys has no `kvs`.
@@ -105,10 +112,10 @@ impl Object<'_> {
         self.json(name).is_some()
     }
 
-    /// Whether each field has one of these names, and no name occurs in two spellings.
+    /// Whether each field has one of these names, and no name occurs twice, in any spelling.
     fn has_only(&self, names: &[&str]) -> bool {
         let known = names.iter().filter(|name| self.fields.keys().any(|found| is_same_name(found, name)));
-        known.count() == self.fields.len()
+        known.count() == self.fields.len() && !self.repeats_name
     }
 
     /// A number or a simple string without its quotes. An absent field is empty.
@@ -165,7 +172,9 @@ pub struct Objects {
 
 impl Objects {
     pub fn read(&mut self, object: &Object<'_>, within: Within) -> Result<Entry, String> {
-        if within != Within::Kvs && object.is_plain() {
+        if object.repeats_name {
+            Err(REPEATED_FIELD.to_string())
+        } else if within != Within::Kvs && object.is_plain() {
             read_plain(object)
         } else if object.is_from_etcd(within) {
             if object.may_be_from_listing(within) { Err(ETCD_OR_LISTING.to_string()) } else { read_etcd(object) }
@@ -261,16 +270,22 @@ fn read_bytes(value: &RawValue) -> Result<Option<Bytes>, String> {
     };
     let mut fields = spelled.iter();
     let (Some((name, text)), None) = (fields.next(), fields.next()) else { return Ok(None) };
-    let decode: fn(&str) -> Option<Vec<u8>> = match name.as_str() {
-        "hex" => |text: &str| hex::decode(text.as_bytes()),
-        "base64" => base64,
-        _ => return Ok(None),
-    };
+    let Some(tag) = ["hex", "base64"].into_iter().find(|tag| is_same_name(name, tag)) else { return Ok(None) };
+    if name != tag {
+        return Err(format!(
+            "an object has another spelling of \"{tag}\"; write \"{tag}\" for encoded bytes, or write the object as a string \
+             to store its JSON text"
+        ));
+    }
+    if count_fields(json.as_bytes()) > 1 {
+        return Err(REPEATED_FIELD.to_string());
+    }
     // jq writes null for a field that is missing.
     let text = text.as_ref().ok_or_else(|| {
         format!("there is null after \"{name}\"; write \"\" for an empty value, for example with jq: (.value // \"\")")
     })?;
-    decode(text).map(|bytes| Some(bytes.into())).ok_or_else(|| format!("the text after \"{name}\" is not {name}"))
+    let decoded = if tag == "hex" { hex::decode(text.as_bytes()) } else { base64(text) };
+    decoded.map(|bytes| Some(bytes.into())).ok_or_else(|| format!("the text after \"{name}\" is not {name}"))
 }
 
 /// Reads both alphabets (RFC 4648), with and without padding and line breaks.

@@ -42,6 +42,17 @@ impl Nesting {
     }
 }
 
+/// The number of fields of a valid object, with each repetition of a name. `object` begins with its brace.
+pub fn count_fields(object: &[u8]) -> usize {
+    let mut nesting = Nesting::default();
+    let mut count = 0;
+    for until_colon in object.split_inclusive(|byte| *byte == b':') {
+        nesting.end_in(until_colon);
+        count += usize::from(nesting.depth == 1 && !nesting.is_in_string);
+    }
+    count
+}
+
 impl Scanner {
     /// The next byte after white space.
     pub fn peek(&mut self, input: &mut Input) -> Result<u8, ImportError> {

@@ -114,9 +114,17 @@ fn an_object_that_has_no_format_or_two_formats_is_refused() {
         (r#"{"key":"k","Key":"l","flags":0,"value":""}"#, "needs the fields"),
         (r#"{"kvs":[{"key":"YQ==","value":"","ttl":30}]}"#, "needs the fields"),
         (r#"{"header":{},"kvs":{"key":"YQ=="}}"#, "needs the fields"),
+        (r#"{"key":"k","value":{"Base64":"aGk="}}"#, "another spelling"),
+        (r#"{"key":"k","value":{"base_64":"aGk="}}"#, "another spelling"),
+        (r#"{"key":{"HEX":"6b"},"value":"v"}"#, "another spelling"),
+        (r#"{"key":"k","value":"v","ttl_ms":5000,"ttl_ms":null}"#, "occurs twice"),
+        (r#"[{"key":"k","flags":0,"value":"","\u006bey":"l"}]"#, "occurs twice"),
+        (r#"{"key":"k","value":{"hex":"00","hex":"01"}}"#, "occurs twice"),
+        (r#"{"kvs":[],"more":true,"more":false}"#, "occurs twice"),
     ] {
         assert!(refused(object).contains(cause), "{object}: {}", refused(object));
     }
+    assert_eq!(all(r#"{"key":"\":{","value":{"a":1,"a":2}}"#), pairs(&[("\":{", r#"{"a":1,"a":2}"#)]));
 }
 
 #[test]
