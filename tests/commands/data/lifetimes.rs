@@ -1,7 +1,8 @@
 //! No export and no import turns a key with a TTL or lease into a permanent key.
 
-use raftkv::base::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use raftkv::base::limits::{KEY_BYTES_MAX, TTL_MIN, VALUE_BYTES_MAX};
 
+use crate::common::eventually;
 use crate::common::site::Site;
 
 /// `a/brief` has an hour left, `a/leased` has two hours, and `a/plain` is permanent.
@@ -87,4 +88,12 @@ fn the_largest_value_can_have_a_ttl() {
     let line = format!("TTL 1h PUT {} {}\n", "k".repeat(KEY_BYTES_MAX), "v".repeat(VALUE_BYTES_MAX));
     std::fs::write(site.path("large"), line).unwrap();
     site.expect("raftkv import large", 0, "1 key written");
+}
+
+#[test]
+fn the_export_of_a_backup_counts_its_age_and_keeps_the_line_of_an_expired_key() {
+    let site = Site::prepare(1).start(&[]);
+    site.succeed("raftkv put --ttl 4s code 1234; raftkv backup ./saved");
+    let expired = format!("TTL {}ms PUT code 1234", TTL_MIN.as_millis());
+    eventually("the exported TTL runs out", || site.succeed("raftkv export --from saved").trim() == expired);
 }

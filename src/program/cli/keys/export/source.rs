@@ -12,7 +12,7 @@
 
 use std::collections::HashMap;
 use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use raftkv_api::past::{Difference, KeyState, PastAnswer, PastExpiry, PastQuery};
@@ -21,6 +21,7 @@ use raftkv_backup::{BackupFile, ImagePart};
 use raftkv_base::limits::{TTL_MAX, TTL_MIN};
 use raftkv_base::{LeaseId, Revision};
 use raftkv_client::{Client, Error};
+use raftkv_clock::unix_ms;
 use raftkv_disk::{ChunkContent, records_of_chunk};
 use raftkv_kv::{BackupItem, BadRecord, KeyExpiry};
 use tempfile::SpooledTempFile;
@@ -150,7 +151,7 @@ struct Lifetimes {
 }
 
 impl Lifetimes {
-    /// A key that only waits for its deletion gets the shortest TTL that a put accepts.
+    /// An expired key gets the shortest TTL that a put accepts.
     fn ttl_of(&self, key: &[u8]) -> Option<Duration> {
         let deadline_ms = match *self.keys.get(key)? {
             KeyExpiry::DeadlineMs(deadline_ms) => deadline_ms,
@@ -238,7 +239,9 @@ impl Collector<'_> {
         mut self,
         BackupFile { name, bytes, mut image, .. }: BackupFile,
     ) -> Result<ExportedKeys, SourceError> {
-        self.lifetimes.now_ms = image.about().cluster_time_ms;
+        // Otherwise an import would revive the keys that have expired since the backup.
+        let age_ms = unix_ms(SystemTime::now()).saturating_sub(image.head().taken_ms);
+        self.lifetimes.now_ms = image.about().cluster_time_ms.saturating_add(age_ms);
         let refuse = |error| SourceError::File(Refusal::new(&name, error));
         while image.next_parts(|part| self.add_part(part)).map_err(refuse)? {
             self.check()?;
