@@ -13,7 +13,7 @@ use raftkv_api::Applied;
 use raftkv_backup::BackupFile;
 use raftkv_base::limits::VALUE_BYTES_MAX;
 use raftkv_base::{Revision, counted};
-use raftkv_client::{Client, Error};
+use raftkv_client::Client;
 use serde_json::json;
 use walkdir::WalkDir;
 
@@ -22,7 +22,7 @@ use super::target_folder::{PathContent, TEMPORARY_NAME, TargetFolder, check_path
 use super::{check_prefix, shown};
 use crate::access::own;
 use crate::failure::Failure;
-use crate::input::interrupt;
+use crate::input::interrupt::stop_if_interrupted;
 use crate::keys::export::source::{ExportedKey, ExportedKeys};
 use crate::output::{emit, emit_json, print_error};
 use crate::{Exit, output};
@@ -295,8 +295,4 @@ impl FolderExport<'_> {
         };
         output::confirm(printed, &sentence)
     }
-}
-
-fn stop_if_interrupted() -> Result<(), Failure> {
-    if interrupt::has_come() { Err(Error::Interrupted.into()) } else { Ok(()) }
 }

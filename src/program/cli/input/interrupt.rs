@@ -69,6 +69,11 @@ pub fn has_come() -> bool {
     CAUGHT.get().is_some_and(Interrupt::is_set)
 }
 
+/// Ends the work of a command between two of its steps.
+pub fn stop_if_interrupted() -> Result<(), raftkv_client::Error> {
+    if has_come() { Err(raftkv_client::Error::Interrupted) } else { Ok(()) }
+}
+
 /// Whether a signal has asked this process to end.
 #[derive(Clone, Debug, Default)]
 pub struct Interrupt {

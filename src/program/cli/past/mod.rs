@@ -21,6 +21,7 @@ use std::ffi::OsString;
 use raftkv_api as api;
 use raftkv_api::past::{DifferencePage, PastAnswer, PastQuery};
 use raftkv_api::{ErrorCode, Instruction, InstructionResult, KeyRange, Outcome, RoutineResult};
+use raftkv_base::Revision;
 use raftkv_client::{Client, Error};
 
 use crate::failure::{Failure, run_interruptible};
@@ -36,15 +37,31 @@ pub(crate) fn run(client: &mut Client, root: Instruction) -> Result<RoutineResul
 }
 
 fn query_past(client: &mut Client, query: PastQuery) -> Result<PastAnswer, Error> {
-    let InstructionResult::Past(answer) = run(client, query.into())?.returned else { return Err(unexpected()) };
-    Ok(*answer)
+    query_past_with_revision(client, query).map(|(answer, _)| answer)
+}
+
+/// Also returns the store's present revision.
+fn query_past_with_revision(client: &mut Client, query: PastQuery) -> Result<(PastAnswer, Revision), Error> {
+    let result = run(client, query.into())?;
+    let InstructionResult::Past(answer) = result.returned else { return Err(unexpected()) };
+    Ok((*answer, result.revision))
 }
 
 /// The first page of the keys in `range`, as differences from an empty state.
 pub(crate) fn present_keys(client: &mut Client, range: KeyRange) -> Result<DifferencePage, Error> {
-    let answer = query_past(client, PastQuery::Differences { range, from: None, to: None })?;
+    keys_at(client, range, None).map(|(page, _)| page)
+}
+
+/// Like [`present_keys`], but as of `revision`. Also returns the revision of the page.
+pub(crate) fn keys_at(
+    client: &mut Client,
+    range: KeyRange,
+    revision: Option<Revision>,
+) -> Result<(DifferencePage, Revision), Error> {
+    let (answer, present) =
+        query_past_with_revision(client, PastQuery::Differences { range, from: None, to: revision })?;
     let PastAnswer::Differences(page) = answer else { return Err(unexpected()) };
-    Ok(page)
+    Ok((page, revision.unwrap_or(present)))
 }
 
 fn key_without_backup() -> Failure {

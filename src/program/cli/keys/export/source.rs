@@ -15,8 +15,8 @@ use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use raftkv_api::past::{Difference, KeyState, PastAnswer, PastExpiry, PastQuery};
-use raftkv_api::{ErrorCode, InstructionResult, KeyRange};
+use raftkv_api::past::{Difference, KeyState, PastExpiry};
+use raftkv_api::{ErrorCode, KeyRange};
 use raftkv_backup::{BackupFile, ImagePart};
 use raftkv_base::limits::{TTL_MAX, TTL_MIN};
 use raftkv_base::{LeaseId, Revision};
@@ -29,9 +29,9 @@ use tempfile::SpooledTempFile;
 use crate::access::own;
 use crate::backup::file::Refusal;
 use crate::failure::Failure;
-use crate::input::interrupt;
+use crate::input::interrupt::stop_if_interrupted;
 use crate::output::progress::{Progress, Waiting};
-use crate::past;
+use crate::past::{keys_at, unexpected};
 
 /// A smaller export needs no temporary file.
 const MEMORY_BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -184,12 +184,9 @@ impl Collector<'_> {
         let mut revision = None;
         let mut key_of_lease = HashMap::new();
         while let Some(range) = unread {
-            let result =
-                past::run(client, PastQuery::Differences { range: range.clone(), from: None, to: revision }.into())?;
-            let InstructionResult::Past(answer) = result.returned else { return Err(unexpected()) };
-            let PastAnswer::Differences(page) = *answer else { return Err(unexpected()) };
+            let (page, page_revision) = keys_at(client, range.clone(), revision)?;
             if revision.is_none() {
-                revision = Some(result.revision);
+                revision = Some(page_revision);
                 self.lifetimes.now_ms = page.cluster_time_ms;
             }
             for Difference { key, new, .. } in page.differences {
@@ -291,7 +288,10 @@ impl Collector<'_> {
 
     /// Call this after each page or chunk.
     fn check(&mut self) -> Result<(), SourceError> {
-        self.failure.take().map_or_else(stop_if_interrupted, |error| Err(error.into()))
+        if let Some(error) = self.failure.take() {
+            return Err(error.into());
+        }
+        Ok(stop_if_interrupted()?)
     }
 
     fn report(&mut self, done: u64, total: u64) {
@@ -329,12 +329,4 @@ fn read_sized(input: &mut impl Read) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0; usize::from_ne_bytes(length)];
     input.read_exact(&mut bytes)?;
     Ok(bytes)
-}
-
-fn stop_if_interrupted() -> Result<(), SourceError> {
-    if interrupt::has_come() { Err(Error::Interrupted.into()) } else { Ok(()) }
-}
-
-fn unexpected() -> SourceError {
-    Error::Refused(raftkv_api::Error::unexpected_reply()).into()
 }
