@@ -1,4 +1,4 @@
-//! Lines that could be misread: misplaced options, refused guards, other protocols, and pasted blocks with an error. None may write.
+//! Lines that could be misread: misplaced options, refused conditions, other protocols, and pasted blocks with an error. None may write.
 
 use crate::common::commands::{run, succeed, text, without_marks};
 use crate::common::terminal::Terminal;
@@ -86,10 +86,17 @@ fn exported_words_of_options_are_stored_again() {
 }
 
 #[test]
-fn a_script_runs_no_write_without_its_refused_guard() {
+fn a_script_runs_no_write_after_a_refused_line_that_it_depends_on() {
     let cluster = owned_by_ada();
     let etcdctl = "value(\"owner\") = \"bob\"\n\nput owner eve\n\nput owner nobody\n\n";
-    for script in [&BARE_TRANSACTION.replace('\r', "\n"), "BEGIN\nDELETE owner\nPUTT a 1\nCOMMIT\n", etcdctl] {
+    for script in [
+        &BARE_TRANSACTION.replace('\r', "\n"),
+        "BEGIN\nDELETE owner\nPUTT a 1\nCOMMIT\n",
+        etcdctl,
+        "IF BYTES put mode\nDELETE owner\n",
+        "IF EXISTS PUT k v --ttl 1s\nDELETE owner\n",
+        "SELECT 1\nDELETE owner\n",
+    ] {
         let done = run(&cluster, &["client"], script);
         assert!(done.status.code() == Some(1) && text(&done.stderr).contains("send ABORT"), "{done:?}");
         assert_eq!(all_keys(&cluster), "PUT owner ada\n");
@@ -105,6 +112,28 @@ fn a_file_in_the_protocol_of_redis_runs_no_value() {
         assert!(done.status.code() == Some(1) && text(&done.stderr).contains("redis-cli --pipe"), "{done:?}");
         assert_eq!(all_keys(&cluster), "PUT owner ada\n");
     }
+}
+
+#[test]
+fn a_script_runs_no_line_of_a_value_with_line_ends() {
+    let cluster = owned_by_ada();
+    for first_lines in ["PUT note \"first line\n", "SELECT 0\r\nSET k \"a\n", "TXN\nPUT k \"a\n", "set k 0 0 13\r\n"] {
+        let done = run(&cluster, &["client"], format!("{first_lines}ABORT\nDELETE owner\nlast\"\n"));
+        assert!(done.status.code() == Some(1) && text(&done.stderr).contains("none of them runs"), "{done:?}");
+        assert_eq!(all_keys(&cluster), "PUT owner ada\n");
+    }
+}
+
+#[test]
+fn a_terminal_goes_on_after_an_open_quote() {
+    require!("script");
+    let (cluster, state) = (owned_by_ada(), temporary_directory());
+    let mut terminal = Terminal::open(&cluster, state.path());
+    terminal.type_in("PUT note \"first line\rDELETE owner\rlast\"\rABORT\rPUT after 1\r");
+    for answer in ["never closed", "to go on, send ABORT", "aborted", "OK"] {
+        terminal.expect(answer);
+    }
+    assert_eq!(all_keys(&cluster), "PUT after 1\nPUT owner ada\n");
 }
 
 #[test]
@@ -131,7 +160,7 @@ fn an_unmarked_paste_runs_no_write_without_its_condition() {
     let (cluster, state) = (owned_by_ada(), temporary_directory());
     let mut terminal = Terminal::open(&cluster, state.path());
     terminal.type_in(&format!("{BARE_TRANSACTION}ABORT\rPUT after 1\r"));
-    for answer in ["this condition has no TXN before it", "aborted", "OK"] {
+    for answer in ["a condition stands alone only after TXN", "aborted", "OK"] {
         terminal.expect(answer);
     }
     let unfinished = pasted("GTE x\nTXN\nIF VALUE bob owner");

@@ -88,13 +88,13 @@ fn a_counter_counts_each_line_once_and_in_order_although_the_leader_is_killed() 
 fn no_message_repeats_a_secret() {
     let cluster = Processes::start(1);
     let script = "PASSWORD=hunter2\nhunter2\nPUT\tk\thunter2\nPUT k=hunter2\nADD k hunter2\nPING my hunter2\n\
-                  TTL hunter2 PUT k v\nIF hunter2 PUT k v\n\"token\":\"a\\nhunter2\"\nPUT k hunter2\n\
+                  TTL hunter2 PUT k v\nIF hunter2 PUT k v\nABORT\n\"token\":\"a\\nhunter2\"\nPUT k hunter2\n\
                   IF ABSENT PUT k hunter2\nIF VALUE \"hunter22\" PUT k v\nTXN\nhunter2\nCOMMIT\nPUTT k v\nkeys k\n\
                   TXN\nADD k hunter2\n";
     let output = run(&cluster, &["client"], script);
     let said = format!("{}{}", text(&output.stdout), text(&output.stderr));
     assert!(!said.contains("hunter"), "{said}");
-    for expected in ["line 2: unknown_command ******* is not", "line 11: the condition on k", "PUTT is", "keys is"] {
+    for expected in ["line 2: unknown_command ******* is not", "line 12: the condition on k", "PUTT is", "keys is"] {
         assert!(said.contains(expected), "{expected}: {said}");
     }
 }

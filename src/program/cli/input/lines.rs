@@ -202,7 +202,7 @@ impl Lines {
         if line.ends_with(b"\r") && ending != Ending::Continued {
             line.truncate(line.len() - 1);
         }
-        if self.content == Content::Commands
+        if self.content != Content::Parts
             && let Err(error) = raftkv_wire::check_protocol(&line)
         {
             return self.end_with(error);

@@ -87,12 +87,14 @@ impl Command {
             return Command::Line(LineCommand::Help);
         }
         if let Some(advice) = about_hexadecimal_id(text).filter(|_| !reader.is_in_transaction()) {
-            return Command::Wrong(api::Error::new(ErrorCode::BadArguments, advice));
+            return Command::Wrong(reader.refuse_outside(line, api::Error::new(ErrorCode::BadArguments, advice)));
         }
         if let Err(error) = raftkv_wire::check_options(line) {
             // A transaction reports its error at its end.
-            let is_in_transaction = reader.refuse_line(error.clone()).is_some();
-            return if is_in_transaction { Command::Line(LineCommand::Empty) } else { Command::Wrong(error) };
+            if reader.refuse_line(error.clone()).is_some() {
+                return Command::Line(LineCommand::Empty);
+            }
+            return Command::Wrong(reader.refuse_outside(line, error));
         }
         match reader.read(line) {
             Ok(LineCommand::Quit) => Command::Leave,

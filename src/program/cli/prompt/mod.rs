@@ -212,9 +212,11 @@ fn run_lines(interpreter: &mut PromptInterpreter, block: &str, interrupt: &Atomi
                 "the pasted block stops at the error in its line {}; skipped {skipped}",
                 position + 1
             ));
-            if raftkv_wire::guard_fault(lines[last].as_bytes()).is_some() {
+            if raftkv_wire::blocks_writes(lines[last].as_bytes()) {
                 interpreter.reader.block_writes();
-                print_error("the block ends with a condition or BEGIN, so no write runs up to COMMIT or ABORT");
+                print_error(
+                    "later writes may depend on the block's last line, so they are refused; to go on, send ABORT",
+                );
             }
             break;
         }

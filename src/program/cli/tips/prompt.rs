@@ -66,7 +66,7 @@ const NO_COUNTERPART: &str = "the prompt has no exact counterpart; HELP lists th
 /// Replaces the message of `error` if its `line` shows a foreign command.
 pub fn improve(error: &mut Error, line: &[u8]) {
     // These errors say that later writes don't run, or how to store the words of an option.
-    if raftkv_wire::guard_fault(line).is_some() || raftkv_wire::check_options(line).is_err() {
+    if raftkv_wire::blocks_writes(line) || raftkv_wire::check_options(line).is_err() {
         return;
     }
     let words = line.split(|byte| *byte == b' ').filter(|word| !word.is_empty()).take(WORDS_MAX);

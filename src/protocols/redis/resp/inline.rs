@@ -72,7 +72,9 @@ pub fn is_pipe(input: &[u8]) -> Option<bool> {
     if !begins_with(raftkv_wire::without_mark(first_piece), b"set") {
         return Some(false);
     }
-    if first_piece.split(|byte| *byte == b'\n').any(|line| begins_with(line, b"put")) {
+    // The line protocol ends the input at memcached's `set`. Here, the lines of its value would run as commands.
+    let is_for_lines = |line: &[u8]| begins_with(line, b"put") || raftkv_wire::stores_in_memcached(line);
+    if raftkv_wire::without_mark(first_piece).split(|byte| *byte == b'\n').any(is_for_lines) {
         return Some(false);
     }
     (input.len() >= PIPE_PIECE_BYTES || memchr::memmem::find(input, PIPE_END).is_some()).then_some(true)
@@ -99,6 +101,7 @@ mod tests {
         assert_eq!(is_pipe(b"set a 1\n\r\n*2\r\n$4\r\nECHO\r\n$20\r\n"), Some(true));
         assert_eq!(is_pipe("\n SET\ta 1\nEXPIRE a 9\n".repeat(3000).as_bytes()), Some(true));
         assert_eq!(is_pipe("SET a 1\nPUT a 1\n".repeat(3000).as_bytes()), Some(false));
+        assert_eq!(is_pipe(format!("set k 0 0 21000\r\n{}", "DEL a\r\n".repeat(3000)).as_bytes()), Some(false));
     }
 
     #[test]

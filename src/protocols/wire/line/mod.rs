@@ -11,22 +11,22 @@
 //! | `leases.rs` | times to live, and the commands of leases |
 //! | `history.rs` | the line `HISTORY`, and its reply |
 //! | `reader.rs` | collects the lines of a transaction |
-//! | `guards.rs` | tells whether a refused line was meant to guard later writes |
+//! | `blocking.rs` | tells whether a refused line blocks the writes after it |
 //! | `replies.rs` | writes a reply |
 //! | `timelines.rs` | writes the timelines after `TRACE` |
 //! | `describe.rs` | conditions and transactions as text for people |
 //! | `encoding.rs` | byte-order marks, UTF-16 and line ends, as editors save them |
 //! | `foreign.rs` | commands of other stores that people type out of habit |
 //! | `misplaced.rs` | finds an option that a line would store as its key or in its value |
-//! | `other_protocols.rs` | notices a line of another protocol, which ends the input |
+//! | `other_protocols.rs` | notices a line of another protocol, or an open quote; both end the input |
 //! | `simple` | finds the simple requests |
 
+mod blocking;
 mod commands;
 mod describe;
 mod encoding;
 mod foreign;
 mod front;
-mod guards;
 mod history;
 mod leases;
 mod misplaced;
@@ -38,15 +38,15 @@ mod simple;
 mod timelines;
 mod words;
 
+pub use blocking::{blocks_writes, is_etcdctl_comparison};
 pub use commands::{HELP, LineCommand, looks_like_http, parse_line, write_put};
 pub use describe::{describe_lease, describe_transaction, describe_unmet};
 pub use encoding::{BYTE_ORDER_MARK, check_returns, looks_wide, too_wide, without_mark};
 pub use foreign::{Alternative, about_hexadecimal_lease, instead_of};
 pub use front::without_modifiers;
-pub use guards::{guard_fault, is_etcdctl_comparison};
 pub use history::{author_text, utc_date, write_version, write_version_change};
 pub use misplaced::{check_options, looks_like_option};
-pub use other_protocols::check_protocol;
+pub use other_protocols::{check_protocol, stores_in_memcached};
 pub use raftkv_api::quoting::{
     Purpose, Quotes, Word, characters, key_text, sentence, take_word, write_key, write_value,
 };

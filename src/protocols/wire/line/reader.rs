@@ -4,7 +4,7 @@
 //! |---|---|---|---|
 //! | outside | `TXN` | open | none |
 //! | outside | a faulty `TXN` | refused | none |
-//! | outside | a guard (`guards.rs`), such as a condition or `BEGIN` | blocked | an error |
+//! | outside | a blocking line (`blocking.rs`), such as a refused condition or `BEGIN` | blocked | an error |
 //! | blocked | a write | blocked | an error |
 //! | blocked | `TXN` | refused | none |
 //! | blocked | `COMMIT` | outside | an error |
@@ -19,33 +19,37 @@
 //!
 //! So a transaction gets exactly one reply, and none of its lines ever runs alone. In the state blocked, each line gets its reply,
 //! because the client has begun no transaction, and may wait for that reply.
+//!
+//! The choice of another database outlasts transactions. So after a refused `SELECT`, only `ABORT` in the state blocked leads outside.
 
-use std::mem::take;
+use std::mem::{replace, take};
 
 use raftkv_api as api;
 use raftkv_api::{Action, Condition, Error, PagedScan, ReadBy, Request, ScanContent, Transaction, WriteId};
 
+use super::blocking::{blocking_fault, means_to_begin, selects_other_database};
 use super::commands::{LineCommand, checked, parse_line};
 use super::encoding::without_mark;
 use super::front::take_expected;
-use super::guards::{guard_fault, means_to_begin};
 use super::ranges::Selection;
 use super::replies::LineForm;
 use super::words::{shown, take_verb};
 use raftkv_api::quoting::{bad_arguments, take_word};
 
-const BLOCKED: &str = "no write runs up to COMMIT or ABORT; send ABORT, and begin again with TXN";
+const BLOCKED: &str = "later writes are refused too; to go on, send ABORT";
 
 #[derive(Debug, Default)]
 pub struct LineReader {
     state: ReaderState,
+    /// A refused `SELECT` has named another database.
+    has_refused_select: bool,
 }
 
 #[derive(Debug, Default)]
 enum ReaderState {
     #[default]
     Outside,
-    /// A guard was refused, and the writes after it must not run without it.
+    /// A line was refused, and the writes after it must not run without it.
     Blocked,
     /// The transaction is open or refused.
     InTransaction(Box<OpenTransaction>),
@@ -70,11 +74,15 @@ impl LineReader {
         let line = without_mark(line);
         let is = |word: &str| line.trim_ascii().eq_ignore_ascii_case(word.as_bytes());
         match &mut self.state {
-            ReaderState::Blocked | ReaderState::InTransaction(_) if is("ABORT") => {
-                self.state = ReaderState::Outside;
+            ReaderState::Blocked if is("ABORT") => {
+                *self = LineReader::default();
                 Ok(LineCommand::Aborted)
             }
-            ReaderState::Blocked | ReaderState::InTransaction(_) if is("COMMIT") => match take(&mut self.state) {
+            ReaderState::InTransaction(_) if is("ABORT") => {
+                self.end_transaction();
+                Ok(LineCommand::Aborted)
+            }
+            ReaderState::Blocked | ReaderState::InTransaction(_) if is("COMMIT") => match self.end_transaction() {
                 ReaderState::InTransaction(open) => open.commit(),
                 _ => Err(bad_arguments("nothing was done, because a transaction must begin with the word TXN")),
             },
@@ -91,6 +99,12 @@ impl LineReader {
         }
     }
 
+    /// Returns the state so far.
+    fn end_transaction(&mut self) -> ReaderState {
+        let next = if self.has_refused_select { ReaderState::Blocked } else { ReaderState::Outside };
+        replace(&mut self.state, next)
+    }
+
     fn read_outside(&mut self, line: &[u8]) -> Result<LineCommand, Error> {
         let parsed = parse_line(line);
         let is_traced = matches!(parsed, Ok(LineCommand::Traced(_)));
@@ -101,11 +115,7 @@ impl LineReader {
                 _ => return Ok(LineCommand::Traced(command)),
             },
             Err(error) if means_to_begin(line) => (None, Some((0, error))),
-            Err(error) => {
-                let Some(fault) = guard_fault(line) else { return Err(error) };
-                self.block_writes();
-                return Err(Error::new(error.code, format!("{fault}, so {BLOCKED}")));
-            }
+            Err(error) => return Err(self.refuse_outside(line, error)),
             other => return other,
         };
         let open = OpenTransaction { id, refusal, is_traced, ..OpenTransaction::default() };
@@ -114,7 +124,7 @@ impl LineReader {
     }
 
     fn read_blocked(&mut self, line: &[u8]) -> Result<LineCommand, Error> {
-        let refusal = || bad_arguments(format!("an earlier condition or BEGIN has not taken effect, so {BLOCKED}"));
+        let refusal = || bad_arguments(format!("this write may depend on an earlier line that was refused; {BLOCKED}"));
         let command = self.read_outside(line)?;
         if let ReaderState::InTransaction(open) = &mut self.state {
             open.refusal = Some((0, refusal()));
@@ -122,7 +132,15 @@ impl LineReader {
         if command.is_write() { Err(refusal()) } else { Ok(command) }
     }
 
-    /// Call this for a guard that the reader does not get. No write then runs up to `COMMIT` or `ABORT`.
+    /// Takes a `line` outside a transaction that is refused with `error`. Returns the error, which says so if later writes are blocked.
+    pub fn refuse_outside(&mut self, line: &[u8], error: Error) -> Error {
+        let Some(fault) = blocking_fault(line, &error) else { return error };
+        self.block_writes();
+        self.has_refused_select |= selects_other_database(line);
+        Error::new(error.code, format!("{fault}; {BLOCKED}"))
+    }
+
+    /// Call this for a blocking line that the reader does not get. No write then runs up to `COMMIT` or `ABORT`.
     pub fn block_writes(&mut self) {
         self.state = ReaderState::Blocked;
     }
@@ -178,7 +196,7 @@ impl OpenTransaction {
         let mut rest = line;
         let Some(verb) = take_verb(&mut rest) else { return Ok(()) };
         if line.trim_ascii_end().eq_ignore_ascii_case(b"ELSE") {
-            if std::mem::replace(&mut self.is_after_else, true) {
+            if replace(&mut self.is_after_else, true) {
                 return Err(bad_arguments("a transaction has only one ELSE"));
             }
         } else if verb.eq_ignore_ascii_case(b"IF") {
@@ -209,6 +227,11 @@ impl OpenTransaction {
         let location = if line == 0 { "the first line".to_string() } else { format!("line {line} after TXN") };
         Err(Error::new(code, format!("nothing was done, because {location} is refused: {message}")))
     }
+}
+
+/// Whether the line is a valid condition in a transaction.
+pub(super) fn is_condition(mut line: &[u8]) -> bool {
+    take_verb(&mut line).is_some_and(|verb| verb.eq_ignore_ascii_case(b"IF")) && parse_condition(line).is_ok()
 }
 
 /// Reads the rest of a line after `IF`.
