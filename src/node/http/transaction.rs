@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftkv_api::{Action, Comparison, Condition, Expected, KeyRange, Outcome, Request, Scan, Transaction};
 use raftkv_base::Revision;
-use raftkv_wire::LineForm;
+use raftkv_wire::{LineForm, NumericOperand};
 use serde_json::{Map, Value, json};
 
 use super::query::{self, Query};
@@ -19,6 +19,8 @@ use raftkv_json::{hex, transaction_json};
 
 const NUMBER_AS_BYTES: &str = "'value' compares bytes, so 100 is less than 50; to compare whole numbers, write \"number\": 50; \
     to compare bytes, write \"bytes\": \"50\"";
+const TEXT_AS_BYTES: &str = "'value' compares bytes, so 10 is less than 9.5; to compare bytes, write 'bytes' in place of 'value'; \
+    only whole numbers of 64 bits can be compared as numbers";
 
 pub fn run(request: &HttpRequest) -> Handled {
     Query::parse(&request.query, &[])?;
@@ -152,10 +154,11 @@ fn condition(fields: &mut Fields) -> Result<Condition, HttpError> {
         .unwrap_or(signs[0]);
     let expected = if let Some(value) = fields.bytes("value")? {
         let expected = Expected::Value(how, value);
-        if expected.orders_number_as_bytes() {
-            return Err(HttpError::bad(NUMBER_AS_BYTES));
+        match NumericOperand::find(&expected) {
+            Some(NumericOperand::Whole) => return Err(HttpError::bad(NUMBER_AS_BYTES)),
+            Some(NumericOperand::Other) => return Err(HttpError::bad(TEXT_AS_BYTES)),
+            None => expected,
         }
-        expected
     } else if let Some(value) = fields.bytes("bytes")? {
         Expected::Value(how, value)
     } else if let Some(number) = fields.take("number", "a whole number of 64 bits", |value| value.as_i64())? {

@@ -25,7 +25,8 @@ fn a_condition_reads_a_value_as_an_addition_does() {
         ("seven", "NUMBER != 7", false),
         ("1.5", "NUMBER < 2", false),
         ("100", "BYTES < 50", true),
-        ("2026-12-31", "VALUE < 2027-01-01", true),
+        ("2026-12-31", "BYTES < 2027-01-01", true),
+        ("v10", "VALUE < v9", true),
         ("50", "VALUE 50", true),
     ] {
         talk.say(&format!("PUT n {value}\nIF {condition} DELETE n")).hear("OK");
@@ -39,9 +40,16 @@ fn a_condition_reads_a_value_as_an_addition_does() {
 fn each_interface_with_text_refuses_to_order_bytes_by_a_number() {
     let site = Site::prepare(1).start(&[]);
     site.succeed("raftkv add n 100");
-    for condition in ["< 50", "> \"50\"", "< -1", "> 0.5", "< 007"] {
+    for condition in ["< 50", "> \"50\"", "< -1", "< \" 50\"", "< 007"] {
         netcat(&site.cluster, 1).say(&format!("IF VALUE {condition} ADD n 1")).hear_line_with("write IF NUMBER < 50");
     }
+    for condition in ["< 5,000", "> 0.5", "< -.5", "< 50ms", "< 2027-01-01"] {
+        let mut talk = netcat(&site.cluster, 1);
+        let answer = talk.say(&format!("IF VALUE {condition} ADD n 1")).line();
+        assert!(answer.contains("write IF BYTES") && !answer.contains("IF NUMBER"), "{condition}: {answer}");
+    }
+    let answer = netcat(&site.cluster, 1).say("IF NUMBER >= 50 ADD n 1").line();
+    assert!(answer.contains(">= is no comparison") && !answer.contains("quotes"), "{answer}");
     let (status, said) = site.shell("printf 'IF VALUE < 50 n\\nADD n 1\\n' | raftkv txn");
     assert!(status != 0 && said.contains("write IF BYTES < 50"), "{said}");
     let post = |field: &str| {
@@ -49,6 +57,7 @@ fn each_interface_with_text_refuses_to_order_bytes_by_a_number() {
         site.shell(&format!("curl -H 'X-Raftkv: 1' -d '{body}' $HTTP/v1/txn")).1
     };
     assert!(post(r#""value":"50""#).contains("'value' compares bytes"));
+    assert!(post(r#""value":"5,000""#).contains("write 'bytes' in place of 'value'"));
     assert!(post(r#""number":50"#).contains("IF NUMBER < 50 n does not hold"));
     assert_eq!(site.succeed("raftkv get n"), "100\n");
     assert!(post(r#""bytes":"50""#).contains(r#""committed":true"#));

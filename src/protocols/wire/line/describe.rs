@@ -6,6 +6,7 @@ use raftkv_api::{Action, Comparison, Condition, Found, KeyRange, LeaseCommand, O
 use raftkv_base::limits::UNMET_VALUE_BYTES_MAX;
 use raftkv_base::time_text;
 
+use super::ordered_values::NumericOperand;
 use super::ranges::verb_of;
 use raftkv_api::quoting::{Quotes, key_text, write_value};
 
@@ -55,7 +56,7 @@ fn condition_text(Condition { key, expected }: &Condition, value_bytes_max: usiz
         ExpectedView::Exists => return format!("IF EXISTS {}", word(key)),
         ExpectedView::Absent => return format!("IF ABSENT {}", word(key)),
         ExpectedView::Value(how, value) => {
-            let subject = if expected.orders_number_as_bytes() { "BYTES" } else { "VALUE" };
+            let subject = if NumericOperand::find(expected).is_some() { "BYTES" } else { "VALUE" };
             (subject, how, value_start(&value[..value.len().min(value_bytes_max)], value.len()))
         }
         ExpectedView::Version(how, version) => ("VERSION", how, version.to_string()),

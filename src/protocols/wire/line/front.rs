@@ -11,11 +11,14 @@ use raftkv_base::Revision;
 
 use super::encoding::without_mark;
 use super::leases::{begins_with_id, take_lease_id, take_time};
+use super::ordered_values::NumericOperand;
 use super::words::{parsed, shown, take_verb};
 use raftkv_api::quoting::{bad_arguments, take_word};
 
 const NUMBER_AS_BYTES: &str = "IF VALUE compares bytes, so 100 is less than 50; to compare whole numbers, write IF NUMBER < 50; \
     to compare bytes, write IF BYTES < 50";
+const TEXT_AS_BYTES: &str = "IF VALUE compares bytes, so 10 is less than 9.5; to compare bytes, write IF BYTES in place of IF VALUE; \
+    only whole numbers of 64 bits, in plain digits, can be compared as numbers";
 
 #[derive(Debug, Default)]
 pub struct Modifiers {
@@ -152,7 +155,8 @@ fn take_signed_number(rest: &mut &[u8]) -> Result<i64, Error> {
 }
 
 fn take_value(keyword: &str, rest: &mut &[u8]) -> Result<Expected, Error> {
-    let how = take_comparison(rest)?;
+    let how = take_comparison(rest)
+        .map_err(|Error { message, .. }| bad_arguments(format!("{message}, or a value in double quotes")))?;
     let missing = || bad_arguments(format!("{keyword} needs the expected value: {keyword} \"old\""));
     Ok(Expected::Value(how, take_word(rest)?.ok_or_else(missing)?.bytes))
 }
@@ -168,10 +172,14 @@ pub fn take_expected(rest: &mut &[u8]) -> Result<Expected, Error> {
         b"CREATED" => Expected::Created(take_comparison(rest)?, Revision(take_number("IF CREATED", rest)?)),
         b"NUMBER" => Expected::Number(take_comparison(rest)?, take_signed_number(rest)?),
         b"BYTES" => take_value("IF BYTES", rest)?,
-        b"VALUE" => match take_value("IF VALUE", rest)? {
-            expected if expected.orders_number_as_bytes() => return Err(bad_arguments(NUMBER_AS_BYTES)),
-            expected => expected,
-        },
+        b"VALUE" => {
+            let expected = take_value("IF VALUE", rest)?;
+            match NumericOperand::find(&expected) {
+                Some(NumericOperand::Whole) => return Err(bad_arguments(NUMBER_AS_BYTES)),
+                Some(NumericOperand::Other) => return Err(bad_arguments(TEXT_AS_BYTES)),
+                None => expected,
+            }
+        }
         _ => {
             let wrong = shown(subject);
             return Err(bad_arguments(format!(
@@ -191,6 +199,6 @@ fn take_comparison(rest: &mut &[u8]) -> Result<Comparison, Error> {
     let known = Comparison::ALL.into_iter().find(|how| how.sign().as_bytes() == sign);
     known.ok_or_else(|| {
         let wrong = shown(sign);
-        bad_arguments(format!("{wrong} is no comparison; write =, !=, < or > and a space, or a value in double quotes"))
+        bad_arguments(format!("{wrong} is no comparison; write =, !=, < or > and a space"))
     })
 }

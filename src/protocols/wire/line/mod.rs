@@ -18,6 +18,7 @@
 //! | `encoding.rs` | byte-order marks, UTF-16 and line ends, as editors save them |
 //! | `foreign.rs` | commands of other stores that people type out of habit |
 //! | `misplaced.rs` | finds an option that a line would store as its key or in its value |
+//! | `ordered_values.rs` | finds a comparison of bytes that reads like one of numbers |
 //! | `other_protocols.rs` | notices a line of another protocol, or an open quote; both end the input |
 //! | `simple` | finds the simple requests |
 
@@ -30,6 +31,7 @@ mod front;
 mod history;
 mod leases;
 mod misplaced;
+mod ordered_values;
 mod other_protocols;
 mod ranges;
 mod reader;
@@ -46,6 +48,7 @@ pub use foreign::{Alternative, about_hexadecimal_lease, instead_of};
 pub use front::without_modifiers;
 pub use history::{author_text, utc_date, write_version, write_version_change};
 pub use misplaced::{check_options, looks_like_option};
+pub use ordered_values::NumericOperand;
 pub use other_protocols::{check_protocol, stores_in_memcached};
 pub use raftkv_api::quoting::{
     Purpose, Quotes, Word, characters, key_text, sentence, take_word, write_key, write_value,

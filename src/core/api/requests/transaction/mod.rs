@@ -50,16 +50,6 @@ pub enum Expected {
     Number(Comparison, i64),
 }
 
-impl Expected {
-    /// Whether it orders bytes by an operand that looks like a number. In text, `< 50` reads as a comparison of numbers, but
-    /// holds for `100`. So the interfaces with text refuse such a condition, unless it asks for bytes by name.
-    #[doc(hidden)]
-    pub fn orders_number_as_bytes(&self) -> bool {
-        let Expected::Value(Comparison::Less | Comparison::Greater, operand) = self else { return false };
-        operand.iter().any(u8::is_ascii_digit) && str::from_utf8(operand).is_ok_and(|text| text.parse::<f64>().is_ok())
-    }
-}
-
 /// The numbers are part of the disk and wire formats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
