@@ -32,6 +32,7 @@ fn assert_refuses(redis: &mut Redis) {
     for flush in flushes() {
         let answer = redis.ask(&flush).flat();
         assert!(answer.starts_with("-ERR") && answer.contains("--redis-flush all"), "{flush}: {answer}");
+        assert!(answer.contains("raftkv manual redis#flushes") && !answer.contains("numbers"), "{flush}: {answer}");
     }
     assert_eq!(redis.ask("KEYS *").flat(), keys);
 }

@@ -17,6 +17,9 @@ use crate::encoding::packing::{Pack, Unpacker};
 use crate::{Error, ErrorCode, check_key};
 
 pub const DATABASES: u8 = 16;
+/// The way out of a refused flush, also if an older member or a hold is the cause.
+pub const FLUSH_ADVICE: &str = "to flush, confine Redis's clients with raftkv redis prefix, or start the nodes with --redis-flush all; \
+    see raftkv manual redis#flushes";
 /// If this key exists, all later keys belong to the databases 1 to 15. A format constant.
 pub const MARKER_KEY: Bytes = Bytes::from_static(b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\0redis");
 /// Each word takes this much memory besides its bytes.

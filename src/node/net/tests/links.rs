@@ -1,8 +1,13 @@
 //! Links between two nodes, and programs that pretend to be a peer.
 
 use bytes::BytesMut;
-use raftkv_api::{ActionResult, CloseReason, IfNotLeading, LeaseCommand, RecordMaker, Transaction, TransactionResult};
-use raftkv_base::limits::{PEER_PROTOCOL_LEVEL, READ_INDEX_LEVEL, TRANSACTIONS_LEVEL, WRITE_LISTS_LEVEL};
+use raftkv_api::{
+    ActionResult, CloseReason, Error, IfNotLeading, Instruction, KeyRange, LeaseCommand, RecordMaker, Request,
+    RoutineCondition, Transaction, TransactionResult,
+};
+use raftkv_base::limits::{
+    PEER_PROTOCOL_LEVEL, READ_INDEX_LEVEL, REDIS_ONLY_LEVEL, TRANSACTIONS_LEVEL, WRITE_LISTS_LEVEL,
+};
 use raftkv_base::{Entry, EntryKind, LeaseId, LogIndex, Term};
 use raftkv_interthread::events::{FromNet, ToNet};
 use raftkv_raft::{Body, Check, Message};
@@ -715,23 +720,35 @@ fn a_list_of_writes_is_forwarded_only_to_a_leader_that_knows_lists() {
     );
 }
 
-#[test]
-fn a_transaction_is_not_forwarded_to_an_older_leader() {
-    let (node, _peer) = linked_to(TRANSACTIONS_LEVEL - 1);
+/// The refusal of a request that a leader with this feature level can't take.
+fn refusal_for_leader_at(level: u32, request: Request) -> Error {
+    let (node, _peer) = linked_to(level);
     node.send(ToNet::Forward {
         caller: Default::default(),
         to: node_id(2),
         id: 7,
         term: Term(1),
-        request: Transaction::new().into(),
         is_interleaved: false,
-        is_from_redis: false,
+        is_from_redis: request.describe().demands().is_some(),
+        request,
     });
-    let refusal = node.expect("a refusal", |event| match event {
+    node.expect("a refusal", |event| match event {
         FromNet::Unsent { id: 7, reply, .. } => reply.result.err(),
         _ => None,
-    });
+    })
+}
+
+#[test]
+fn a_transaction_is_not_forwarded_to_an_older_leader() {
+    let refusal = refusal_for_leader_at(TRANSACTIONS_LEVEL - 1, Transaction::new().into());
     assert_eq!(refusal.code, ErrorCode::UpgradeNeeded, "{refusal}");
+}
+
+#[test]
+fn a_flush_under_an_older_leader_is_told_the_way_out() {
+    let flush = Instruction::when(vec![RoutineCondition::RedisOnly], vec![Instruction::Clear(KeyRange::default())]);
+    let refusal = refusal_for_leader_at(REDIS_ONLY_LEVEL - 1, flush.into());
+    assert!(refusal.code == ErrorCode::UpgradeNeeded && refusal.message.contains("--redis-flush all"), "{refusal}");
 }
 
 /// The replies would fill the link's queue twice, and heartbeats need that link.

@@ -16,8 +16,8 @@
 
 use bytes::Bytes;
 use raftkv_api::access::Home;
-use raftkv_api::redis::DATABASES;
 pub use raftkv_api::redis::MARKER_KEY;
+use raftkv_api::redis::{DATABASES, FLUSH_ADVICE};
 use raftkv_api::{Error, ErrorCode, Expiry, Instruction, KeyRange, Order, RoutineCondition};
 use raftkv_base::limits::REDIS_LEVEL;
 
@@ -30,8 +30,8 @@ pub const RESERVED: [u8; 12] = [0xff; 12];
 pub const OCCUPIED: &str =
     "the databases 1 to 15 need the keys that begin with twelve bytes FF, and a program has stored its own there";
 
-const SHARED_STORE: &str = "the store may have keys of other protocols, and a flush would delete them; nothing was changed; \
-    confine Redis's clients with raftkv redis prefix, or allow it with raftkv node --redis-flush all";
+const SHARED_STORE: &str =
+    "the store may have keys of other protocols, and a flush would delete them; nothing was changed";
 
 /// The keys that a client's commands name.
 #[derive(Clone, Debug, Default)]
@@ -200,7 +200,7 @@ pub fn flush(call: RespCall) -> PlanResult {
         Instruction::Clear(Scope::range_of(call.scope.database, true))
     };
     if spares_other_protocols {
-        let refusal = Instruction::Refuse(SHARED_STORE.into());
+        let refusal = Instruction::Refuse(format!("{SHARED_STORE}; {FLUSH_ADVICE}").into());
         clear = Instruction::If {
             conditions: vec![RoutineCondition::RedisOnly],
             then: vec![clear],

@@ -5,9 +5,11 @@
 
 use raftkv_api::access::Caller;
 use raftkv_api::incident::PeerNote;
+use raftkv_api::redis::FLUSH_ADVICE;
 use raftkv_api::{CapacityLimit, CloseReason, ErrorCode, LeaseResult, Outcome, Reply, Request};
 use raftkv_base::limits::{
-    CHANGE_METADATA_LEVEL, COUNTED_AT_ONCE_BYTES, MEMBER_CHANGES_LEVEL, SUBSCRIBER_COUNTS_LEVEL, WRITE_LISTS_LEVEL,
+    CHANGE_METADATA_LEVEL, COUNTED_AT_ONCE_BYTES, MEMBER_CHANGES_LEVEL, REDIS_ONLY_LEVEL, SUBSCRIBER_COUNTS_LEVEL,
+    WRITE_LISTS_LEVEL,
 };
 use raftkv_base::{Moment, NodeId, Term, lowered};
 use raftkv_interthread::events::{FromNet, no_link_to_leader, reply_cost_bytes};
@@ -69,8 +71,9 @@ impl Links {
     /// Forwards a client's request to the leader. If the request can't be sent, refuses it at once. No other node has
     /// received a refused request, so the cluster has certainly not applied it.
     pub fn on_forward(&mut self, io: &mut impl LinkIo, to: NodeId, forward: ForwardedRequest) {
+        let refusal = self.why_not_forwarded(to, &forward);
         let ForwardedRequest { id, term, caller, request, is_interleaved, is_from_redis } = forward;
-        match self.why_not_forwarded(to, &request) {
+        match refusal {
             Some((code, message)) => {
                 let reply = Reply::refused(code, message, None);
                 io.deliver(FromNet::Unsent { to, id, reply });
@@ -98,7 +101,8 @@ impl Links {
     /// more than half full, or the leader's version may be too old. Keep-alives may use the other half, which their
     /// admission window keeps them from filling.
     #[inline]
-    fn why_not_forwarded(&self, to: NodeId, request: &Request) -> Option<(ErrorCode, String)> {
+    fn why_not_forwarded(&self, to: NodeId, forward: &ForwardedRequest) -> Option<(ErrorCode, String)> {
+        let request = &forward.request;
         match self.links.get(&to).filter(|link| link.is_up()) {
             None => Some(no_link_to_leader(to)),
             Some(link) if link.queue.bytes() > self.forwarded_bytes_max() && !request.is_unnumbered_keep_alive() => {
@@ -116,8 +120,15 @@ impl Links {
                 Some((ErrorCode::BadFrame, message))
             }
             Some(link) if request.describe().level() > 0 && !link.has_level(request.describe().level()) => {
-                let message =
-                    format!("node {to}, which leads, runs a version without this kind of request; upgrade it");
+                // Redis's SCAN needs that level only after the cluster has reached it.
+                let is_flush = forward.is_from_redis && request.describe().level() == REDIS_ONLY_LEVEL;
+                let message = if is_flush {
+                    format!(
+                        "node {to}, which leads, runs a version that can't spare the keys of other protocols; {FLUSH_ADVICE}"
+                    )
+                } else {
+                    format!("node {to}, which leads, runs a version without this kind of request; upgrade it")
+                };
                 Some((ErrorCode::UpgradeNeeded, message))
             }
             Some(_) => None,

@@ -17,11 +17,12 @@
 
 use std::ops::ControlFlow;
 
+use raftkv_api::redis::FLUSH_ADVICE;
 use raftkv_api::{CommandKind, Envelope, ErrorCode, LeaseCommand, Reply};
 use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::{
     ACCESS_LEVEL, COMPARISONS_LEVEL, ETCD_LEVEL, EXPIRY_LEVEL, KEY_LISTS_LEVEL, NUMBER_CONDITIONS_LEVEL, REDIS_LEVEL,
-    ROUTINES_LEVEL, SESSION_BASE_MAX, TRANSACTIONS_LEVEL,
+    REDIS_ONLY_ENVELOPE_VERSION, REDIS_ONLY_LEVEL, ROUTINES_LEVEL, SESSION_BASE_MAX, TRANSACTIONS_LEVEL,
 };
 use raftkv_base::{SessionId, Space};
 
@@ -77,7 +78,9 @@ impl Proposer {
         if levels.usable >= levels.needed || mutant(Guard::CommandsAfterLevel) {
             return ControlFlow::Continue(());
         }
-        let refusal = match lasting_refusal(turn, levels) {
+        self.refuse_flushes(turn, levels, effects);
+        let message = |why| format!("{} need this version on all members: {why}", levels.missing_features());
+        let refusal = match lasting_refusal(turn, levels, message) {
             Some(refusal) => refusal,
             None if may_wait => return ControlFlow::Break(()),
             None => reply::busy(LOG_NOT_APPLIED, turn.cluster.leader()),
@@ -85,6 +88,19 @@ impl Proposer {
         self.whole_queue()
             .refuse_if(&refusal, effects, |commands| commands.iter().any(|command| command.level() > levels.usable));
         ControlFlow::Continue(())
+    }
+
+    /// A flush gets its own refusal, because the end of the upgrade does not let it delete the older keys either.
+    #[cold]
+    fn refuse_flushes(&mut self, turn: &TurnContext, levels: Levels, effects: &mut Effects) {
+        let message = |why| format!("a flush can't spare the keys of other protocols yet: {why}; {FLUSH_ADVICE}");
+        if levels.usable < REDIS_ONLY_LEVEL
+            && let Some(refusal) = lasting_refusal(turn, levels, message)
+        {
+            self.whole_queue().refuse_if(&refusal, effects, |commands| {
+                commands.iter().any(|command| command.version() == REDIS_ONLY_ENVELOPE_VERSION)
+            });
+        }
     }
 
     /// The feature level that the queued commands need. 0: every version can apply them.
@@ -152,7 +168,7 @@ impl Levels {
         }
         // From the highest level down.
         match self.needed {
-            NUMBER_CONDITIONS_LEVEL.. => "conditions on numbers, and flushes without a prefix or --redis-flush all,",
+            NUMBER_CONDITIONS_LEVEL.. => "conditions on numbers",
             COMPARISONS_LEVEL.. => "writes that compare more than 4096 keys or 64 MiB",
             KEY_LISTS_LEVEL.. => "deletes of more than 4096 named keys",
             REDIS_LEVEL.. => "Redis's scripts, databases, channels and prefix",
@@ -173,14 +189,14 @@ fn usable_level(turn: &TurnContext) -> u32 {
     if turn.may_timestamp() { level } else { level.min(EXPIRY_LEVEL - 1) }
 }
 
-/// The reply to a command that needs a higher level than the usable one. `None`: the level may still rise.
+/// The reply to a command that needs a higher level than the usable one. `None`: the level may still rise. `message` gets the reason
+/// for the low level.
 #[cold]
-fn lasting_refusal(turn: &TurnContext, levels: Levels) -> Option<Reply> {
+fn lasting_refusal(turn: &TurnContext, levels: Levels, message: impl FnOnce(String) -> String) -> Option<Reply> {
     if turn.cluster.raft().usable_space(turn.now) == Space::Exhausted {
         return Some(no_space_reply(turn));
     }
     let why =
         why_below_level(&turn.cluster, levels.needed).filter(|_| turn.state.has_applied_own_entry(&turn.cluster))?;
-    let message = format!("{} need this version on all members: {why}", levels.missing_features());
-    Some(Reply::refused(ErrorCode::UpgradeNeeded, message, turn.cluster.leader()))
+    Some(Reply::refused(ErrorCode::UpgradeNeeded, message(why), turn.cluster.leader()))
 }
