@@ -17,7 +17,7 @@ fn proof_of(task: &str) -> (&'static str, &'static str) {
         "write with a TTL" => ("raftkv expiry --json t", "left_ms"),
         "count" => ("raftkv export", "PUT n 1"),
         "backup" => ("raftkv verify monday.*", "intact"),
-        "lock" | "status" => ("", ""),
+        "lock" | "elect a leader" | "status" => ("", ""),
         "undo ten minutes" => ("raftkv list --json app/", r#""keys":[]"#),
         _ => panic!("the task {task:?} has no proof"),
     }

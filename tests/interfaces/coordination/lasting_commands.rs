@@ -109,7 +109,7 @@ fn a_waiter_and_an_observer_of_a_lock_go_on_if_the_new_token_comes_just_after_th
     let mut waiter = start(&site, &format!("lock job --value second {SERVICE}"));
     eventually("the second lock waits", || as_root(&site, "raftkv list --count lock/") == "2\n");
     as_root(&site, "raftkv user token remove web t1");
-    waiter.talk.hear_line_with("joins the lock's queue again");
+    waiter.talk.hear_line_with("joins the queue again");
     site.succeed("mv next token");
     holder.talk.say("end");
     waiter.talk.hear_line_with("up");

@@ -156,6 +156,7 @@ fn an_observer_sees_the_successor_of_a_paused_leader() {
     second.talk.hear("leading");
     assert_eq!(next_output(&mut observer), "10.0.0.8:80");
     signal(&first.process, Signal::CONT);
+    first.talk.hear_line_with("the leadership is lost");
     assert_eq!(first.end().0, Some(7));
 }
 
@@ -165,7 +166,7 @@ fn the_recipe_and_a_program_in_rust_share_one_election() {
     let site = site("scheduler", "echo leading; read line");
     let mut client = site.cluster.client();
     let leadership = client.elect("scheduler", "10.0.0.9:80", Duration::from_secs(600)).unwrap();
-    site.expect(&campaign.replace(" -- ", " --wait 0s -- "), 6, "10.0.0.9:80");
+    site.expect(&campaign.replace(" -- ", " --wait 0s -- "), 6, "10.0.0.9:80 has the leadership");
     let mut observer = Running::start_line(&site.cluster, observe);
     observer.talk.hear("10.0.0.9:80");
 

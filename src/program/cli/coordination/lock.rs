@@ -1,8 +1,9 @@
 //! `raftkv lock` and `raftkv elect`: run a command while this process holds a lock. `supervision` ends the command in time.
 //!
-//! An election is a lock whose holder leads. The two commands differ only in the prefix of their keys.
+//! An election is a lock whose holder leads. The two commands differ only in the prefix of their keys, and in their messages.
 
 use std::ffi::OsString;
+use std::fmt;
 use std::io::{self, IsTerminal};
 use std::os::unix::ffi::OsStrExt;
 use std::process::{ExitCode, ExitStatus};
@@ -55,9 +56,12 @@ Examples:
   raftkv elect scheduler --holder                   prints 10.0.0.7:80 while that command runs
   raftkv elect scheduler --holder --watch           prints a further line for each new leader
 
-An election is a lock whose holder leads. Its options, signals and exit statuses are those of raftkv lock.
+The holder of an election is its leader. If the leadership can't be kept, the command gets SIGTERM and then SIGKILL before \
+another process can lead.
 Programs that call Client::elect in Rust take part in the same elections. The locks of raftkv lock, and the elections \
-of etcd's clients, are separate.")]
+of etcd's clients, are separate.
+Exit status: the command's own status, or 6 not elected in time, 7 leadership lost, 126 command not executable, 127 \
+command not found.")]
 pub struct ElectArgs {
     #[command(flatten)]
     candidate: CandidateArgs,
@@ -67,12 +71,12 @@ pub struct ElectArgs {
 struct CandidateArgs {
     #[command(flatten)]
     server: TransferArgs,
-    /// The lock's TTL, at least 1s. If this process dies, the lock becomes free after the TTL. The command keeps
+    /// The TTL of the lease, at least 1s. If this process dies, the next one takes over after the TTL. The command keeps
     /// running during an outage of up to half the TTL
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = time_within(HELD_TTL_MIN..=TTL_MAX))]
     #[arg(allow_hyphen_values = true)]
     ttl: Duration,
-    /// Give up if another process still has the lock after this time [default: no limit]
+    /// Give up if another process is still the holder after this time [default: no limit]
     #[arg(long, value_name = "TIME", value_parser = time_within(Duration::ZERO..=TTL_MAX), allow_hyphen_values = true)]
     wait: Option<Duration>,
     /// Publish this value, such as an address, for --holder [default: the ids of this process and its host]
@@ -80,34 +84,50 @@ struct CandidateArgs {
     value: Option<OsString>,
     #[command(flatten)]
     show: HolderArgs,
-    /// The name of the lock or election: any bytes, at most 1 KiB
+    /// The name for which the processes compete: any bytes, at most 1 KiB
     name: OsString,
     /// A program and its arguments
     #[arg(last = true, required_unless_present = "holder")]
     command: Vec<OsString>,
 }
 
+/// What the holder has, as the messages name it.
+#[derive(Clone, Copy, Debug)]
+enum Claim {
+    Lock,
+    Leadership,
+}
+
+impl fmt::Display for Claim {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(match self {
+            Claim::Lock => "lock",
+            Claim::Leadership => "leadership",
+        })
+    }
+}
+
 pub fn lock(LockArgs { candidate }: &LockArgs) -> ExitCode {
-    run(candidate, LockQueue::for_lock(candidate.name.as_bytes()))
+    run(candidate, Claim::Lock, LockQueue::for_lock(candidate.name.as_bytes()))
 }
 
 pub fn elect(ElectArgs { candidate }: &ElectArgs) -> ExitCode {
-    run(candidate, LockQueue::for_election(candidate.name.as_bytes()))
+    run(candidate, Claim::Leadership, LockQueue::for_election(candidate.name.as_bytes()))
 }
 
 /// `queue` is an error if the name is invalid.
-fn run(args: &CandidateArgs, queue: Result<LockQueue, Error>) -> ExitCode {
+fn run(args: &CandidateArgs, claim: Claim, queue: Result<LockQueue, Error>) -> ExitCode {
     if args.show.holder {
         return lock_holder::run(&mut args.server.client(&Interrupt::default()), queue, &args.show).into();
     }
     let queue = queue.map_err(|error| user_command::not_run(&error));
-    queue.and_then(|queue| lock_and_run(args, &queue)).map_or_else(ExitCode::from, user_command::exit_code)
+    queue.and_then(|queue| lock_and_run(args, claim, &queue)).map_or_else(ExitCode::from, user_command::exit_code)
 }
 
-fn lock_and_run(args: &CandidateArgs, queue: &LockQueue) -> Result<ExitStatus, Exit> {
+fn lock_and_run(args: &CandidateArgs, claim: Claim, queue: &LockQueue) -> Result<ExitStatus, Exit> {
     let interrupt = Interrupt::watch_with_sigquit()?;
     let supervisor = Supervisor::start(&interrupt)?;
-    let mut lock = acquire(args, queue, &interrupt).inspect_err(|_| interrupt.reraise())?;
+    let mut lock = acquire(args, claim, queue, &interrupt).inspect_err(|_| interrupt.reraise())?;
     interrupt.survive_all();
     let ended = run_command(args, &lock, supervisor);
     let loss = match ended.supervision {
@@ -120,13 +140,13 @@ fn lock_and_run(args: &CandidateArgs, queue: &LockQueue) -> Result<ExitStatus, E
     };
     if let Some(why) = &loss {
         print_error(&format!(
-            "the lock is lost, and the command {}: {why}",
+            "the {claim} is lost, and the command {}: {why}",
             if ended.status.is_ok() { "was ended" } else { "has not run" }
         ));
     }
-    let is_lost = loss.is_some() || is_broken_at_end(&mut lock);
+    let is_lost = loss.is_some() || is_broken_at_end(&mut lock, claim);
     if let Err(error) = lock.unlock() {
-        print_error(&format!("the lock becomes free only when its lease expires: {}", error.why()));
+        print_error(&format!("the {claim} becomes free only when its lease expires: {}", error.why()));
     }
     ended.reraise_ctrl_c();
     if is_lost { Err(Exit::LockLost) } else { ended.status }
@@ -143,20 +163,22 @@ fn why_overdue(lease: &HeldLease, ttl: Duration) -> String {
 }
 
 /// Somebody may have broken the lock since the last keep-alive. Reports that.
-fn is_broken_at_end(lock: &mut Lock) -> bool {
+fn is_broken_at_end(lock: &mut Lock, claim: Claim) -> bool {
     let checked = lock.check_broken();
     match &checked {
-        Ok(true) => print_error("the lock was lost before the command had finished: its lease or its key is gone"),
+        Ok(true) => {
+            print_error(&format!("the {claim} was lost before the command had finished: its lease or its key is gone"))
+        }
         Ok(false) => {}
         Err(error) => print_error(&format!(
-            "the command has run, and the lock has not expired; only the check whether somebody has broken it has failed: {}",
+            "the command has run, and the {claim} has not expired; only the check whether somebody has broken it has failed: {}",
             error.why()
         )),
     }
     checked == Ok(true)
 }
 
-fn acquire(args: &CandidateArgs, queue: &LockQueue, interrupt: &Interrupt) -> Result<Lock, Exit> {
+fn acquire(args: &CandidateArgs, claim: Claim, queue: &LockQueue, interrupt: &Interrupt) -> Result<Lock, Exit> {
     let own = format!("process {} on {}", std::process::id(), rustix::system::uname().nodename().to_string_lossy());
     let value = bytes(args.value.clone().unwrap_or(own.into()));
     let (wait, began) = (args.wait.unwrap_or(Duration::MAX), Instant::now());
@@ -165,7 +187,7 @@ fn acquire(args: &CandidateArgs, queue: &LockQueue, interrupt: &Interrupt) -> Re
     let mut retries = Retries::default();
     let acquired = loop {
         let mut on_held = |candidate: &Candidate| {
-            let held = describe_holder(candidate);
+            let held = describe_holder(candidate, claim);
             if holder.is_none() && !wait.is_zero() && io::stderr().is_terminal() {
                 print_error(&format!("waiting: {held}"));
             }
@@ -176,7 +198,7 @@ fn acquire(args: &CandidateArgs, queue: &LockQueue, interrupt: &Interrupt) -> Re
         match queue.acquire_within(client, &value, args.ttl, time_left, &mut on_held) {
             // The client has already waited for the end of an outage, for as long as `--timeout-ms` allows.
             Err(error) if error.is_login_refusal() && holder.is_some() && !interrupt.is_set() => {
-                if let Err(error) = retries.pause_after(error, "the command joins the lock's queue again") {
+                if let Err(error) = retries.pause_after(error, "the command joins the queue again") {
                     break Err(error);
                 }
             }
@@ -194,9 +216,9 @@ fn acquire(args: &CandidateArgs, queue: &LockQueue, interrupt: &Interrupt) -> Re
     }
 }
 
-fn describe_holder(Candidate { value, lease, .. }: &Candidate) -> String {
+fn describe_holder(Candidate { value, lease, .. }: &Candidate, claim: Claim) -> String {
     let name = if value.is_empty() { "a program".into() } else { String::from_utf8_lossy(value) };
-    format!("{name} has the lock, with lease {lease}")
+    format!("{name} has the {claim}, with lease {lease}")
 }
 
 fn run_command(args: &CandidateArgs, lock: &Lock, supervisor: Supervisor<'_>) -> CommandEnd {

@@ -18,13 +18,13 @@ use crate::{Exit, output};
 #[derive(Args, Debug)]
 #[group(conflicts_with_all = ["command", "ttl", "wait", "value"])]
 pub struct HolderArgs {
-    /// Take no lock. Print the value of its holder. For a free lock, only a terminal or --watch gets (nil)
+    /// Run no command. Print the value of the holder. If there is no holder, only a terminal or --watch gets (nil)
     #[arg(long)]
     pub holder: bool,
     /// With --holder: print a further line whenever the holder changes, until Ctrl-C
     #[arg(long, requires = "holder")]
     watch: bool,
-    /// With --holder: if the lock is free, print nothing and exit with status 5
+    /// With --holder: if there is no holder, print nothing and exit with status 5
     #[arg(short = 'e', long, requires = "holder", conflicts_with = "watch")]
     exit_status: bool,
     /// With --holder: print each line as a JSON object with the fields held, value and lease

@@ -180,7 +180,7 @@ impl<'a> Supervisor<'a> {
     /// A watch keeps the terminal until a command asks for it. Returns whether the command goes on, and reports it otherwise.
     fn offer_terminal(&mut self, job: &Job<'_>) -> bool {
         if job.has_lease() {
-            let held = if matches!(job, Job::Registered(_)) { "key" } else { "lock" };
+            let held = if matches!(job, Job::Registered(_)) { "key" } else { "lease" };
             print_error(&format!(
                 "the command waits for the terminal, and keeps the {held}; it gets the terminal only in the foreground, and not in a \
                  pipeline; SIGINT or Ctrl-C ends it",
