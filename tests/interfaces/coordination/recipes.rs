@@ -123,20 +123,25 @@ fn the_unit_brings_a_host_the_correction_of_a_bad_deployment() {
 fn a_service_is_listed_while_it_runs() {
     let [register, list, follow] = commands("Service discovery");
     let mut site = site("web-server", "echo up; read line");
-    // An empty listing prints nothing into a pipe, so the observer counts the instances.
-    let mut observer = Running::start_line(&site.cluster, &follow.replace("--values", "--count"));
-    observer.talk.hear("0");
+    let mut observer = Running::start_line(&site.cluster, follow);
+    let mut hear_instances = |expected: usize| {
+        let lines = std::iter::repeat_with(|| next_output(&mut observer));
+        let list = Vec::from_iter(lines.take_while(|line| line != "END"));
+        assert!(list.len() == expected && list.iter().all(|line| line.contains("10.0.0.7:80")), "{list:?}");
+    };
+    hear_instances(0);
     let mut instance = Running::start_line(&site.cluster, register);
     instance.talk.hear("up");
-    assert_eq!(next_output(&mut observer), "1");
+    hear_instances(1);
     kill_leader_and_await_renewal(&mut site, "services/web/1");
     assert!(site.succeed(list).contains("10.0.0.7:80"));
     signal(&instance.process, Signal::STOP);
-    assert_eq!(next_output(&mut observer), "0");
+    hear_instances(0);
     signal(&instance.process, Signal::CONT);
-    assert_eq!(next_output(&mut observer), "1");
+    hear_instances(1);
     instance.talk.say("end");
     assert_eq!(instance.end().0, Some(0));
+    hear_instances(0);
     assert_eq!(site.succeed(list), "");
 }
 
