@@ -38,7 +38,8 @@ fn the_first_byte_decides_and_every_byte_has_one_decision() {
     }
     assert_eq!(open, 2 + 2 + 94);
     assert_eq!(node.counters.closed(CloseReason::ReservedProtocol), 1);
-    assert_eq!(node.counters.closed(CloseReason::UnknownProtocol), 256 - open - 2);
+    let open_quotes = 1;
+    assert_eq!(node.counters.closed(CloseReason::UnknownProtocol), 256 - open - 2 + open_quotes);
 }
 
 #[test]

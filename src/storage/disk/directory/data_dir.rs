@@ -467,7 +467,7 @@ mod tests {
         let newer = format!("{body}checksum: {:08x}\n", crc32fast::hash(body.as_bytes()));
         disk.alter(IDENTITY_FILE, 0, newer.as_bytes());
         let message = configuration(on(&disk, &wanted(2, "demo")));
-        assert!(message.contains("format version 99 (try later)") && message.contains("knows 2 to 19"), "{message}");
+        assert!(message.contains("format version 99 (try later)") && message.contains("knows 2 to 20"), "{message}");
     }
 
     #[test]
