@@ -143,7 +143,11 @@ impl Channel for SimChannel {
                 }
                 if !matches!(call.request, Request::Status | Request::Login(_)) {
                     judge(|world| check_answer(world, &call, &reply.result.clone().map_err(|error| error.code)));
-                    with_process(|_, state| state.sockets.last_call = Some(call));
+                    // After a refusal, a watcher checks its cluster with a poll from now, perhaps at another node.
+                    if !matches!(&call.request, Request::Changes(poll) if poll.watch.from.is_none() && poll.set.is_none())
+                    {
+                        with_process(|_, state| state.sockets.last_call = Some(call));
+                    }
                 }
                 return Ok((id, reply));
             }
