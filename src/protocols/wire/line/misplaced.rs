@@ -130,6 +130,12 @@ impl MisplacedOption {
     }
 }
 
+/// A `PUT` whose key and value are both plain words has no option, because an option needs a leading dash or a further word.
+pub(super) fn is_plain_word(text: &[u8]) -> bool {
+    // Without an early exit, the compiler uses vector instructions.
+    !text.starts_with(b"-") && text.iter().fold(true, |is_plain, byte| is_plain & byte.is_ascii_graphic())
+}
+
 /// Lets the ordinary lines of a large script pass in one scan. Each option has a word that begins with a dash, or begins a phrase.
 fn may_have_option(text: &[u8]) -> bool {
     let mut words = text.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'-');
@@ -360,6 +366,19 @@ mod tests {
             "GET \"--raw\"",
         ] {
             assert_eq!(refusal(line), None, "{line}");
+        }
+    }
+
+    #[test]
+    fn a_written_put_has_no_option_whichever_words_it_stores() {
+        let words =
+            ["k", "nx", "ttl", "30s", "ttl=30s", "--ttl", "-n", "\u{2013}ttl", "\"a\"--ttl", "a nx", "a\t--ttl", ""];
+        for key in words.into_iter().filter(|key| !key.is_empty()) {
+            for value in words {
+                let mut line = bytes::BytesMut::new();
+                crate::write_put(key.as_bytes(), value.as_bytes(), &mut line);
+                assert_eq!(check_options(line.trim_ascii_end()), Ok(()), "{line:?}");
+            }
         }
     }
 }
