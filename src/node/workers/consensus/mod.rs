@@ -77,8 +77,8 @@ pub struct Consensus {
     observers: Option<(IncidentDetector, Tracer)>,
     /// `None`: the history stays plain.
     compression: Option<CompressionPacer>,
-    /// `None`: the node is volatile.
-    commit_recorder: Option<CommitRecorder>,
+    /// A volatile node does not use it.
+    commit_recorder: CommitRecorder,
     /// The last trim of the history that was reported to the snapshot in progress. `None`: no snapshot is in progress.
     reported_trim: Option<Revision>,
     /// The node keeps its data only in memory: see [`Consensus::volatile`].
@@ -145,7 +145,7 @@ impl Consensus {
             meter: ConsensusMeter::default(),
             observers: None,
             compression: None,
-            commit_recorder: Some(CommitRecorder::default()),
+            commit_recorder: CommitRecorder::default(),
             reported_trim: None,
             is_volatile: false,
         }
@@ -154,7 +154,7 @@ impl Consensus {
     /// A volatile node keeps its data only in memory, and so has no wal thread. This struct then acknowledges each
     /// persist at once.
     pub fn volatile(self, is_volatile: bool) -> Consensus {
-        Consensus { is_volatile, commit_recorder: self.commit_recorder.filter(|_| !is_volatile), ..self }
+        Consensus { is_volatile, ..self }
     }
 
     /// Compresses the history in `shared`, which must be the state of the replica.
@@ -223,8 +223,8 @@ impl Consensus {
         if self.is_ready_to_stop(now) {
             self.replica.give_up(&mut self.effects);
             self.dispatch_effects(outbox);
-            if let Some(recorder) = &mut self.commit_recorder {
-                recorder.record(now, &self.replica, outbox);
+            if !self.is_volatile {
+                self.commit_recorder.record(now, &self.replica, outbox);
             }
             return AfterTurn::End(End::Stopped);
         }
@@ -232,8 +232,8 @@ impl Consensus {
         // No reply waits for the steps below.
         if kind == TurnKind::Tick {
             self.report_trim(outbox);
-            if let Some(recorder) = &mut self.commit_recorder {
-                recorder.on_tick(now, &self.replica, outbox);
+            if !self.is_volatile {
+                self.commit_recorder.on_tick(now, &self.replica, outbox);
             }
         }
         self.compress_history(now, kind);
