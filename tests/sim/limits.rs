@@ -140,6 +140,11 @@ const LIMITS: &[(&str, u64, u64)] = &[
     ("returning_calls_max", 1, 2),
 ];
 
+/// The largest entry that the small segments of a simulated log hold.
+pub const ENTRY_BYTES_MAX: usize = 32 * 1024;
+/// More than the fields that an entry has besides its batch.
+const ENVELOPE_BYTES_MAX: usize = 1024;
+
 pub type Limits = Vec<(&'static str, u64)>;
 
 pub fn draw(plan: &Plan, random: &mut Random) -> Limits {
@@ -156,6 +161,11 @@ pub fn draw(plan: &Plan, random: &mut Random) -> Limits {
     limits.extend(plan.has(Feature::LargeDeletes).then_some(("applied_keys_max", 32)));
     limits.extend(plan.memory_bytes_min.map(|bytes| ("RETAINED_BYTES_MIN", bytes / 64)));
     limits
+}
+
+/// Lets each batch fit into an entry, also if the seed has not lowered that limit. The first bound of a name counts.
+pub fn within_small_log(limits: &Limits) -> Limits {
+    [limits.as_slice(), &[("BATCH_BYTES_MAX", (ENTRY_BYTES_MAX - ENVELOPE_BYTES_MAX) as u64)]].concat()
 }
 
 pub fn names() -> impl Iterator<Item = &'static str> {

@@ -243,7 +243,7 @@ impl World {
 
     /// Runs to the end, or to the first violation.
     pub fn run(&mut self) -> Verdict {
-        lower(self.plan.limits.clone());
+        lower(crate::limits::within_small_log(&self.plan.limits));
         self.begin_changes();
         self.begin_rejoins();
         for at in 0..self.plan.nodes {

@@ -63,7 +63,7 @@ impl World {
         WalSettings {
             segment_bytes: self.plan.segment_bytes,
             log_memory_bytes_max: self.plan.log_memory_bytes_max,
-            entry_bytes_max: 32 * 1024,
+            entry_bytes_max: crate::limits::ENTRY_BYTES_MAX,
             load_budget: None,
         }
     }
