@@ -5,6 +5,7 @@
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
 use bytes::Bytes;
 use raftkv_api::{KeyRange, Lifetime, Order, Record, RecordMaker, Scan, ScanPage};
@@ -133,11 +134,8 @@ impl<'a> Draft<'a> {
     }
 
     pub fn expiry_of(&self, key: &[u8]) -> Option<KeyExpiry> {
-        if self.changes.contains_key(key) || self.is_cleared(key) {
-            self.expiries.get(key).copied()
-        } else {
-            self.stored.expiries().expiry_of(key)
-        }
+        let is_unchanged = || !self.changes.contains_key(key) && !self.is_cleared(key);
+        self.expiries.get(key).copied().or_else(|| self.stored.expiries().expiry_of(key).filter(|_| is_unchanged()))
     }
 
     pub fn expiry_for(&self, lifetime: Lifetime) -> Result<KeyExpiry, TransactionError> {
@@ -192,18 +190,22 @@ impl<'a> Draft<'a> {
         Ok(count)
     }
 
-    /// Like [`Draft::get`]. It notes the path of the first keys, so that the store need not search for them again.
-    fn get_for_put(&mut self, key: &Bytes) -> Option<Record> {
-        if self.changes.contains_key(key) || !self.cleared.is_empty() || self.paths.len() == PATHS_MAX {
-            return self.get(key).cloned();
-        }
-        let (stored, path) = self.stored.records().locate(key);
-        self.paths.push((key.as_ptr().addr(), path));
-        stored.cloned()
-    }
-
     pub fn put(&mut self, key: &Bytes, value: &[u8], expiry: Option<KeyExpiry>) {
-        let record = match self.get_for_put(key) {
+        let is_cleared = self.is_cleared(key);
+        let change = self.changes.entry(key.clone());
+        let old = match &change {
+            Entry::Occupied(changed) => changed.get().clone(),
+            Entry::Vacant(_) if is_cleared => None,
+            Entry::Vacant(_) => {
+                let (stored, path) = self.stored.records().locate(key);
+                // The store need not search for the first keys again.
+                if self.paths.len() < PATHS_MAX {
+                    self.paths.push((key.as_ptr().addr(), path));
+                }
+                stored.cloned()
+            }
+        };
+        let record = match old {
             Some(mut record) => {
                 self.replaced_bytes += record.value().len();
                 // The record is shared, so this makes a new one.
@@ -215,7 +217,7 @@ impl<'a> Draft<'a> {
                 self.maker.create(key, value, self.stored.revision().next())
             }
         };
-        self.changes.insert(key.clone(), Some(record));
+        change.insert_entry(Some(record));
         match expiry {
             Some(expiry) => self.expiries.insert(key.clone(), expiry),
             None => self.expiries.remove(key),
