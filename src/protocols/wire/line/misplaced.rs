@@ -49,6 +49,9 @@ const PHRASES: &[(&str, Option<&str>)] = &[
     ("keepttl", None),
 ];
 
+/// The first two letters of each phrase.
+const PHRASE_STARTS: [[u8; 2]; 8] = [*b"ex", *b"if", *b"ke", *b"le", *b"nx", *b"px", *b"tt", *b"xx"];
+
 /// The options of `raftkv put` and `etcdctl put` that form no phrase, or whose argument may be missing or faulty.
 const SHELL_OPTIONS: &[(&str, Option<&str>)] = &[
     ("ttl ex expire", Some("TTL time")),
@@ -132,15 +135,28 @@ impl MisplacedOption {
 
 /// A `PUT` whose key and value are both plain words has no option, because an option needs a leading dash or a further word.
 pub(super) fn is_plain_word(text: &[u8]) -> bool {
-    // Without an early exit, the compiler uses vector instructions.
-    !text.starts_with(b"-") && text.iter().fold(true, |is_plain, byte| is_plain & byte.is_ascii_graphic())
+    !text.starts_with(b"-") && text.is_ascii() && memchr::memchr(b' ', text).is_none()
 }
 
 /// Lets the ordinary lines of a large script pass in one scan. Each option has a word that begins with a dash, or begins a phrase.
 fn may_have_option(text: &[u8]) -> bool {
+    if text.is_ascii() && !has_start_of_option(text) {
+        return false;
+    }
     let mut words = text.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'-');
     words.any(|word| word.starts_with(b"-") || begins_phrase(word))
         || (!text.is_ascii() && String::from_utf8_lossy(text).contains(&DASHES[1..]))
+}
+
+/// Whether a later word of `text` begins with a dash or with one of [`PHRASE_STARTS`].
+fn has_start_of_option(text: &[u8]) -> bool {
+    const LOWER_CASE: u8 = 0x20;
+    // Without branches, the compiler checks many bytes at once.
+    text.array_windows().fold(false, |found, &[before, first, second]| {
+        let is_start = |[a, b]: [u8; 2]| (first | LOWER_CASE == a) & (second | LOWER_CASE == b);
+        let is_option = PHRASE_STARTS.into_iter().fold(first == b'-', |any, start| any | is_start(start));
+        found | (is_option & ((before <= b' ') | (before == b'=')))
+    })
 }
 
 fn begins_phrase(word: &[u8]) -> bool {
@@ -367,6 +383,15 @@ mod tests {
         ] {
             assert_eq!(refusal(line), None, "{line}");
         }
+    }
+
+    #[test]
+    fn the_quick_scan_notices_the_start_of_each_phrase() {
+        for word in PHRASES.iter().flat_map(|(phrase, _)| phrase.split(' ').next().unwrap().split('|')) {
+            assert!(has_start_of_option(format!("PUT k v {word}").as_bytes()), "{word}");
+            assert!(has_start_of_option(format!("PUT k v={}", word.to_uppercase()).as_bytes()), "{word}");
+        }
+        assert!(!has_start_of_option(br#"PUT k {"level": "next", "id": "a-b"}"#));
     }
 
     #[test]
