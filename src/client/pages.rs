@@ -5,12 +5,12 @@
 //! answer begins with the keys that the caller already has.
 
 use std::collections::VecDeque;
-use std::hash::{DefaultHasher, Hash, Hasher};
 
 use bytes::Bytes;
 use raftkv_api::{ErrorCode, KeyRange, Order, Scan};
 use raftkv_base::Revision;
 use raftkv_base::limits::PAGE_KEYS_DEFAULT;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{Client, Error};
 
@@ -42,20 +42,21 @@ pub struct Pages<'a> {
 struct ListedKeys {
     count: usize,
     last: Option<Bytes>,
-    hasher: DefaultHasher,
+    /// The hash of each key is the seed for the next one.
+    hash: u64,
 }
 
 impl ListedKeys {
     fn add(&mut self, keys: &[Bytes]) {
         self.count += keys.len();
         self.last = keys.last().cloned();
-        keys.iter().for_each(|key| key.hash(&mut self.hasher));
+        self.hash = keys.iter().fold(self.hash, |seed, key| xxh3_64_with_seed(key, seed));
     }
 
     fn are_start_of(&self, keys: &[Bytes]) -> bool {
         let mut start = ListedKeys::default();
         start.add(&keys[..self.count.min(keys.len())]);
-        start.hasher.finish() == self.hasher.finish()
+        start.hash == self.hash
     }
 }
 

@@ -33,6 +33,7 @@ const CLIENT: &[&str] = &[
     "thiserror-impl",
     "triomphe",
     "unicode-ident",
+    "xxhash-rust",
 ];
 
 /// Crates that only the program `raftkv` needs.

@@ -7,6 +7,7 @@
 use std::sync::Once;
 
 use raftkv_api::Error;
+use raftkv_api::quoting::is_printable_ascii;
 use raftkv_base::text::decode_file;
 use raftkv_wire::{Purpose, characters, without_mark};
 
@@ -32,7 +33,7 @@ impl Invisible {
     #[inline]
     pub fn in_line(number: u64, line: &[u8]) -> Option<Invisible> {
         // An import asks for each line, and most lines are printable ASCII.
-        if line.iter().all(|byte| matches!(byte, b' '..=b'~')) {
+        if is_printable_ascii(line) {
             return None;
         }
         Invisible::in_str(number, as_utf8(without_mark(line))?)

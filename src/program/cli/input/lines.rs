@@ -132,7 +132,7 @@ impl Lines {
 
     pub fn next(&mut self, wait: Wait) -> io::Result<Next> {
         loop {
-            if let Some(at) = self.text[self.scanned..].iter().position(|byte| *byte == b'\n') {
+            if let Some(at) = memchr::memchr(b'\n', &self.text[self.scanned..]) {
                 let end = self.scanned + at;
                 let mut line = self.text.split_to(end + 1);
                 line.truncate(end);

@@ -16,7 +16,7 @@ mod visible;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use visible::is_seen_whole;
-pub use visible::{Purpose, characters};
+pub use visible::{Purpose, characters, is_printable_ascii};
 
 use crate::{Error, ErrorCode};
 

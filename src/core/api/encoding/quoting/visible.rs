@@ -28,10 +28,15 @@ pub enum Purpose {
 
 /// Whether `text` is UTF-8, and a reader sees all its characters.
 pub fn is_seen_whole(text: &[u8], purpose: Purpose) -> bool {
-    // Without an early exit, the compiler checks many bytes at once. Most values are printable ASCII.
-    let is_printable = text.iter().fold(true, |all, byte| all & matches!(byte, b' '..=b'~'));
     let is_seen = |text: &str| characters(text, purpose).all(|(_, seen)| seen);
-    is_printable || (!text.is_ascii() && str::from_utf8(text).is_ok_and(is_seen))
+    is_printable_ascii(text) || (!text.is_ascii() && str::from_utf8(text).is_ok_and(is_seen))
+}
+
+/// Whether `text` has only spaces and visible ASCII characters, as most keys and values do.
+#[inline]
+pub fn is_printable_ascii(text: &[u8]) -> bool {
+    // Without an early exit, the compiler checks many bytes at once.
+    text.iter().fold(true, |all, byte| all & matches!(byte, b' '..=b'~'))
 }
 
 /// Returns each character of `text`, and whether a reader sees it.
