@@ -85,6 +85,14 @@ impl Client {
         self.with_retries(|client, deadline| client.begin_image(&Request::WholeImage, last_resort, deadline))
     }
 
+    /// Like [`Client::image`], but the lifetimes of the keys precede their records, unless the node is of 0.3.5.
+    #[doc(hidden)]
+    pub fn export_image(&mut self, prefix: impl IntoBytes) -> Result<Image, Error> {
+        let request = Request::ExportImage { prefix: prefix.into_bytes() };
+        request.check().map_err(Error::Refused)?;
+        self.with_retries(|client, deadline| client.begin_image(&request, &[], deadline))
+    }
+
     /// Asks each node once, until a node begins the image.
     fn begin_image(
         &mut self,

@@ -44,6 +44,7 @@ fn serve(mut stream: TcpStream, keys: &Keys, own: &str) -> Option<()> {
                     | Request::Writes(_)
                     | Request::Snapshot { .. }
                     | Request::Image { .. }
+                    | Request::ExportImage { .. }
                     | Request::ImageChunk { .. }
                     | Request::WholeImage
                     | Request::EtcdImage { .. }

@@ -42,6 +42,8 @@ pub struct ImageStart {
 pub enum ImageFormat {
     /// The chunks of raftkv's snapshots, with only the keys that have this prefix.
     Chunks { prefix: Bytes },
+    /// See [`Request::ExportImage`](raftkv_api::Request::ExportImage).
+    Export { prefix: Bytes },
     /// See [`Request::EtcdImage`](raftkv_api::Request::EtcdImage).
     Etcd { taken_ms: u64, cluster_name: String },
 }
@@ -50,7 +52,7 @@ impl ImageFormat {
     /// The image has only keys with this prefix.
     pub fn prefix(&self) -> Bytes {
         match self {
-            ImageFormat::Chunks { prefix } => prefix.clone(),
+            ImageFormat::Chunks { prefix } | ImageFormat::Export { prefix } => prefix.clone(),
             ImageFormat::Etcd { .. } => Bytes::new(),
         }
     }

@@ -164,6 +164,18 @@ fn an_export_shows_one_moment() {
 }
 
 #[test]
+fn a_large_export_of_a_cluster_needs_no_temporary_file() {
+    let cluster = Processes::start(1);
+    fill(&cluster, &(0..34).map(|key| (format!("k{key:02}").into(), vec![b'v'; 1_000_000])).collect());
+    succeed(&cluster, &["put", "last", "v", "--ttl", "1h"], "");
+    let exported = command(&cluster.addresses(), &["export"]).env("TMPDIR", "/absent").output().unwrap();
+    assert!(exported.status.success(), "{}", text(&exported.stderr));
+    let lines = without_marks(exported.stdout);
+    let verbs = Vec::from_iter(lines.lines().map(|line| &line[..3]));
+    assert_eq!(verbs, [["PUT"; 34].as_slice(), &["TTL"]].concat());
+}
+
+#[test]
 fn a_file_is_complete_or_absent_and_replaces_no_other() {
     let cluster = Processes::start(1);
     let mut client = cluster.client();

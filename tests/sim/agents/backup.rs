@@ -33,7 +33,7 @@ impl Behaviour for Backup {
     fn request(&mut self, world: &mut World) -> Request {
         match self {
             Backup::Beginning => match world.random.below(6) {
-                0 => Request::Image { prefix: world.random.pick(&["k", "t", "t1"]).into() },
+                0 => Request::ExportImage { prefix: world.random.pick(&["", "k", "t1"]).into() },
                 1 => Request::Image { prefix: "".into() },
                 2 => stale_image(),
                 3 => Request::EtcdImage { taken_ms: 0, cluster_name: String::new(), may_be_stale: false },
@@ -71,7 +71,10 @@ impl Behaviour for Backup {
         let checks = &mut world.checks;
         let fits = match (&call.request, answer) {
             (
-                Request::Image { .. } | Request::WholeImage | Request::EtcdImage { may_be_stale: false, .. },
+                Request::Image { .. }
+                | Request::ExportImage { .. }
+                | Request::WholeImage
+                | Request::EtcdImage { may_be_stale: false, .. },
                 Ok(Outcome::ImageChunk(first)),
             ) => {
                 ensure("an image has all acknowledged writes", first.index >= call.acknowledged, || {

@@ -68,7 +68,9 @@ impl Image {
         check_position(checks, IMAGE, self.index(), self.chunks[0].revision)?;
         match &self.request {
             Request::Image { prefix } if prefix.is_empty() => self.compare_restored(checks, settings).map(|()| None),
-            Request::Image { prefix } => self.compare_keys(checks, prefix).map(|()| None),
+            Request::Image { prefix } | Request::ExportImage { prefix } => {
+                self.compare_keys(checks, prefix).map(|()| None)
+            }
             Request::EtcdImage { .. } => Ok(None),
             _ => {
                 let file = self.as_file(ImageKind::Whole);
@@ -93,7 +95,7 @@ impl Image {
                 let (create_revision, mod_revision, version) =
                     (record.create_revision, record.mod_revision, record.version);
                 let found = Found { value: record.value.into(), create_revision, mod_revision, version };
-                pairs.push((Bytes::copy_from_slice(record.key), found));
+                pairs.push(comparable(&Bytes::copy_from_slice(record.key), found));
             });
             content.map_err(unusable)?;
         }

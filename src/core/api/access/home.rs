@@ -88,7 +88,7 @@ impl Home {
             Request::List { prefix, after, .. } => {
                 [prefix].into_iter().chain(after).for_each(|key| self.enter_key(key))
             }
-            Request::Image { prefix } => self.enter_key(prefix),
+            Request::Image { prefix } | Request::ExportImage { prefix } => self.enter_key(prefix),
             Request::Scan { scan, .. } => self.enter_range(&mut scan.range),
             Request::Transaction(transaction) => self.enter_transaction(Arc::make_mut(transaction)),
             Request::Once { write, .. } => self.enter_request(write)?,

@@ -129,9 +129,10 @@ impl Needs for Request {
             Request::Slow(SlowCommand::Reset) => meet(power("forget the slow requests", Privilege::Root)),
             Request::Trace(_) => meet(need("trace a request", Right::Login)),
             Request::Storage => meet(power("read the figures of the storage", Privilege::Monitor)),
-            Request::Image { .. } | Request::EtcdImage { .. } | Request::ImageChunk { .. } => {
-                meet(power("make a backup", Privilege::Backup))
-            }
+            Request::Image { .. }
+            | Request::ExportImage { .. }
+            | Request::EtcdImage { .. }
+            | Request::ImageChunk { .. } => meet(power("make a backup", Privilege::Backup)),
             Request::WholeImage | Request::Log(_) => meet(power("make a continuous backup", Privilege::Backup)),
             // The member judges the query again.
             Request::OfMember { .. } => meet(power("ask another node", Privilege::Monitor)),

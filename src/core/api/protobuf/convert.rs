@@ -85,7 +85,8 @@ pub fn request_to_proto(id: u64, request: &Request, if_not_leading: IfNotLeading
         Request::Scrub => Op::Scrub(proto::AskScrub {}),
         Request::Latency => Op::Latency(proto::AskLatency {}),
         Request::Snapshot { at_least } => Op::Snapshot(proto::AskSnapshot { at_least: at_least.0 }),
-        Request::Image { prefix } => Op::Image(proto::AskImage { prefix: prefix.clone() }),
+        Request::Image { prefix } => Op::Image(proto::AskImage { prefix: prefix.clone(), for_export: false }),
+        Request::ExportImage { prefix } => Op::Image(proto::AskImage { prefix: prefix.clone(), for_export: true }),
         Request::ImageChunk { image, chunk } => Op::ImageChunk(proto::AskImageChunk { image: *image, chunk: *chunk }),
         Request::OfMember { node, question } => {
             let (question, load_after_ms) = match *question {
@@ -225,7 +226,8 @@ pub fn request_from_proto(operation: proto::client_request::Operation) -> Option
         Op::Scrub(proto::AskScrub {}) => Request::Scrub,
         Op::Latency(proto::AskLatency {}) => Request::Latency,
         Op::Snapshot(proto::AskSnapshot { at_least }) => Request::Snapshot { at_least: LogIndex(at_least) },
-        Op::Image(proto::AskImage { prefix }) => Request::Image { prefix },
+        Op::Image(proto::AskImage { prefix, for_export: false }) => Request::Image { prefix },
+        Op::Image(proto::AskImage { prefix, for_export: true }) => Request::ExportImage { prefix },
         Op::ImageChunk(proto::AskImageChunk { image, chunk }) => Request::ImageChunk { image, chunk },
         Op::OfMember(proto::AskMember { node, question, load_after_ms }) => Request::OfMember {
             node: NodeId::new(node)?,

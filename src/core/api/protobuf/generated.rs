@@ -575,6 +575,9 @@ pub struct AskImage {
     /// The image has only keys with this prefix. Empty: all keys.
     #[prost(bytes = "bytes", tag = "1")]
     pub prefix: ::prost::bytes::Bytes,
+    /// The TTLs and leases precede the keys, and the image is no backup. An older node ignores this field.
+    #[prost(bool, tag = "2")]
+    pub for_export: bool,
 }
 /// Asks for the next chunk of an image, or for the last one again. The number after the last chunk says that the client
 /// has stored the whole image durably. The number 4294967295 releases the image at any time; an older node refuses it.

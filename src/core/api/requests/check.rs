@@ -40,7 +40,7 @@ impl Request {
             Request::Script(call) => call.check(),
             Request::Login(credentials) => check_credentials(credentials),
             Request::HashPassword(password) => check_new_password(password.expose()),
-            Request::Image { prefix } => check_length("prefix", prefix),
+            Request::Image { prefix } | Request::ExportImage { prefix } => check_length("prefix", prefix),
             Request::WriteGroup(group) if group.is_empty() => {
                 Err(Error::new(ErrorCode::BadArguments, "the run has no write"))
             }

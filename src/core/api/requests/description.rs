@@ -135,7 +135,7 @@ impl Request {
             Request::LeaseTimeLeft(_) => row(TimedRead, Subject::NoKey, EXPIRY_LEVEL),
             Request::Changes(poll) => row(LocalRead, Subject::Changes(poll), EXPIRY_LEVEL),
             Request::WatchSet(call) => row(LocalRead, Subject::WatchSet(call), EXPIRY_LEVEL),
-            Request::Image { prefix } => row(LocalRead, Subject::Prefix(prefix), 0),
+            Request::Image { prefix } | Request::ExportImage { prefix } => row(LocalRead, Subject::Prefix(prefix), 0),
             Request::WholeImage | Request::EtcdImage { .. } | Request::Log(_) => row(LocalRead, Subject::NoKey, 0),
 
             Request::Login(_) | Request::HashPassword(_) => Description {

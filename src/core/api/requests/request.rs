@@ -114,6 +114,9 @@ pub enum Request {
     /// signing key of logins is blank.
     #[doc(hidden)]
     WholeImage,
+    /// Like [`Request::Image`], but the expiries of the keys and the leases precede the records. The image is no backup.
+    #[doc(hidden)]
+    ExportImage { prefix: Bytes },
     /// Like [`Request::Image`], but the chunks together are a snapshot in etcd's format. The first chunks are empty. The snapshot
     /// records the Unix time `taken_ms` and the name of the cluster. With `may_be_stale`, the node gives its applied state without a
     /// leader's confirmation. Only the HTTP port sets that field, so frames lack it.
@@ -161,7 +164,14 @@ impl Request {
     /// Whether the request reads the state or the log of the node that gets it, so that no other node can answer.
     #[doc(hidden)]
     pub fn is_for_backup(&self) -> bool {
-        matches!(self, Request::Image { .. } | Request::WholeImage | Request::EtcdImage { .. } | Request::Log(_))
+        matches!(
+            self,
+            Request::Image { .. }
+                | Request::ExportImage { .. }
+                | Request::WholeImage
+                | Request::EtcdImage { .. }
+                | Request::Log(_)
+        )
     }
 
     /// Whether a session applies this write once, however often it is sent.

@@ -93,6 +93,7 @@ view! {
         HashPassword(password: Secret),
         Script(call: Arc<ScriptCall>),
         WholeImage,
+        ExportImage { prefix: Bytes },
         EtcdImage { taken_ms: u64, cluster_name: String, may_be_stale: bool },
         Log(poll: LogPoll),
         OfMember { node: NodeId, question: MemberRequest },

@@ -146,6 +146,7 @@ pub fn request(random: &mut Random) -> Request {
         9 if flag(random) => one_of(
             [
                 Request::WholeImage,
+                Request::ExportImage { prefix: bytes(random, 0) },
                 Request::EtcdImage { taken_ms: 7, cluster_name: "name".into(), may_be_stale: false },
                 Request::Log(Box::new(log_poll(random))),
             ],

@@ -94,6 +94,7 @@ impl Store {
             | Request::Latency
             | Request::Snapshot { .. }
             | Request::Image { .. }
+            | Request::ExportImage { .. }
             | Request::ImageChunk { .. }
             | Request::WholeImage
             | Request::EtcdImage { .. }

@@ -184,6 +184,9 @@ impl Replica {
             |format, freeze| begin_image(&self.turn, &self.budget, &mut self.auditor, recipient, format, freeze);
         let step = match route {
             BackupRoute::Image { prefix } => begin(ImageFormat::Chunks { prefix: prefix.clone() }, freeze_for_image),
+            BackupRoute::ExportImage { prefix } => {
+                begin(ImageFormat::Export { prefix: prefix.clone() }, freeze_for_image)
+            }
             BackupRoute::WholeImage => begin(ImageFormat::Chunks { prefix: Bytes::new() }, freeze_for_log),
             BackupRoute::EtcdImage { taken_ms, cluster_name, .. } => {
                 begin(ImageFormat::Etcd { taken_ms, cluster_name: cluster_name.to_string() }, freeze_for_image)

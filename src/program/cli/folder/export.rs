@@ -23,7 +23,7 @@ use super::{check_prefix, shown};
 use crate::access::own;
 use crate::failure::Failure;
 use crate::input::interrupt::stop_if_interrupted;
-use crate::keys::export::source::{ExportedKey, ExportedKeys};
+use crate::keys::export::source::{ExportedKey, KeySink, export_backup, export_cluster};
 use crate::output::{emit, emit_json, print_error};
 use crate::{Exit, output};
 
@@ -32,6 +32,8 @@ pub struct ExportedFiles {
     revision: Revision,
     /// The prefix with the user's home. Another login must not take the folder's files for those of deleted keys.
     stored_prefix: Vec<u8>,
+    /// The length of the prefix without the home.
+    prefix_bytes: usize,
     contents: BTreeMap<Vec<u8>, Vec<u8>>,
     /// The time that each expiring key has left.
     ttls: BTreeMap<Vec<u8>, Duration>,
@@ -40,27 +42,25 @@ pub struct ExportedFiles {
 impl ExportedFiles {
     pub fn from_cluster(client: &mut Client, prefix: &[u8]) -> Result<ExportedFiles, Failure> {
         let home = own::user(client)?.map(|user| user.home).unwrap_or_default();
-        ExportedFiles::new(ExportedKeys::from_cluster(client, prefix, None)?, &home, prefix)
+        let mut files = ExportedFiles::new(&home, prefix);
+        files.revision = export_cluster(client, prefix, None, &mut files)?;
+        Ok(files)
     }
 
     pub fn from_backup(backup: BackupFile, prefix: &[u8]) -> Result<ExportedFiles, Failure> {
-        ExportedFiles::new(ExportedKeys::from_backup(backup, prefix, None)?, b"", prefix)
+        let mut files = ExportedFiles::new(b"", prefix);
+        files.revision = export_backup(backup, prefix, None, &mut files)?;
+        Ok(files)
     }
 
-    fn new(keys: ExportedKeys, home: &[u8], prefix: &[u8]) -> Result<ExportedFiles, Failure> {
-        let mut files = ExportedFiles {
-            revision: keys.revision,
+    fn new(home: &[u8], prefix: &[u8]) -> ExportedFiles {
+        ExportedFiles {
+            revision: Revision::ZERO,
             stored_prefix: [home, prefix].concat(),
+            prefix_bytes: prefix.len(),
             contents: BTreeMap::new(),
             ttls: BTreeMap::new(),
-        };
-        for key in keys {
-            let ExportedKey { key, value, ttl } = key?;
-            let path = &key[prefix.len()..];
-            files.contents.insert(path.to_vec(), value);
-            files.ttls.extend(ttl.map(|ttl| (path.to_vec(), ttl)));
         }
-        Ok(files)
     }
 
     /// Refuses all keys if one of them can't be a file.
@@ -76,6 +76,14 @@ impl ExportedFiles {
         let Some(first) = faults.next() else { return Ok(()) };
         let keys = counted(1 + faults.count() as u64, "such key", "such keys");
         Err(Failure::new("output", format!("{first}; rename or delete it; the prefix has {keys}; no file has changed")))
+    }
+}
+
+impl KeySink for ExportedFiles {
+    fn add(&mut self, ExportedKey { key, value, ttl }: ExportedKey<'_>) {
+        let path = &key[self.prefix_bytes..];
+        self.contents.insert(path.to_vec(), value.to_vec());
+        self.ttls.extend(ttl.map(|ttl| (path.to_vec(), ttl)));
     }
 }
 

@@ -1,8 +1,7 @@
 //! Makes the chunks of a state, one after the other. A snapshot file and an image for a client have the same format.
 //!
-//! The image of a prefix has only the auxiliary items that an export needs for its TTLs. These items precede the records, and
-//! the second chunk is of their kind even if it is empty. An export notices by this chunk that the node has not left them out,
-//! as a node of 0.3.5 does.
+//! The image for an export has only the auxiliary items that state its TTLs. These items precede the records, and the second
+//! chunk is of their kind even if it is empty. An export notices by this chunk that the node is newer than 0.3.5.
 
 use bytes::Bytes;
 use raftkv_base::lowered;
@@ -15,8 +14,16 @@ use super::format::{
 use crate::limits::SNAPSHOT_CHUNK_BYTES;
 use crate::wal::sector::BLOCK_BYTES;
 
-/// Most items that one chunk visits. The image of a prefix may leave out nearly all of them.
+/// Most items that one chunk visits. The image for an export may leave out nearly all of them.
 const VISITED_ITEMS_MAX: usize = 64 * 1024;
+
+/// The auxiliary items that the chunks have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Items {
+    None,
+    AllAfterRecords,
+    LifetimesBeforeRecords,
+}
 
 /// A state of which the next chunks are still to be made. Each chunk frees its records.
 #[derive(Debug)]
@@ -24,6 +31,7 @@ pub struct ChunkMaker {
     state: Frozen,
     /// Only records with this prefix get into the chunks.
     prefix: Bytes,
+    items: Items,
     cursor: AuxiliaryCursor,
     /// The number of chunks so far.
     chunks: u32,
@@ -40,7 +48,14 @@ impl ChunkMaker {
     /// Only the records with this prefix get into the chunks. So the digest of the state is not that of the records.
     pub fn with_prefix(mut state: Frozen, prefix: Bytes) -> ChunkMaker {
         state.begin_taking(&prefix);
-        ChunkMaker { state, prefix, cursor: AuxiliaryCursor::default(), chunks: 0, records: 0, is_complete: false }
+        let items = if prefix.is_empty() { Items::AllAfterRecords } else { Items::None };
+        let cursor = AuxiliaryCursor::default();
+        ChunkMaker { state, prefix, items, cursor, chunks: 0, records: 0, is_complete: false }
+    }
+
+    /// Like [`ChunkMaker::with_prefix`]. The reader learns each key's lifetime before its record.
+    pub fn for_export(state: Frozen, prefix: Bytes) -> ChunkMaker {
+        ChunkMaker { items: Items::LifetimesBeforeRecords, ..ChunkMaker::with_prefix(state, prefix) }
     }
 
     /// Makes the next chunk. `about` describes the state, and is the first chunk.
@@ -53,11 +68,12 @@ impl ChunkMaker {
         }
         let mut chunk = Vec::with_capacity(SNAPSHOT_CHUNK_BYTES + BLOCK_BYTES as usize);
         chunk.resize(CHUNK_HEADER_BYTES, 0);
-        let kind = if !self.prefix.is_empty() && self.records == 0 && (self.put_items(&mut chunk) || number == 1) {
+        let are_items_next = self.items == Items::LifetimesBeforeRecords && self.records == 0;
+        let kind = if are_items_next && (self.put_items(&mut chunk) || number == 1) {
             ChunkKind::Auxiliary
         } else if self.put_records(&mut chunk) {
             ChunkKind::Records
-        } else if self.prefix.is_empty() && self.put_items(&mut chunk) {
+        } else if self.items == Items::AllAfterRecords && self.put_items(&mut chunk) {
             ChunkKind::Auxiliary
         } else {
             chunk.extend_from_slice(&self.records.to_be_bytes());
@@ -99,7 +115,7 @@ impl ChunkMaker {
                 return false;
             }
             visited += 1;
-            if self.prefix.is_empty() || states_lifetime(item, &self.prefix) {
+            if self.items == Items::AllAfterRecords || states_lifetime(item, &self.prefix) {
                 put_item(chunk, item);
             }
             true
@@ -137,11 +153,11 @@ mod tests {
     use crate::snapshot::format::{ChunkContent, ChunkSequence};
 
     /// The keys in the chunks of a state, and the number of chunks.
-    fn keys(store: &Store, prefix: &'static str) -> (Vec<String>, usize) {
+    fn keys(store: &Store, begin: fn(Frozen, Bytes) -> ChunkMaker, prefix: &'static str) -> (Vec<String>, usize) {
         let state = store.freeze();
         let members = Members::new(ClusterId(1), vec![]);
         let about = SnapshotAbout::new(&state, EntryId::default(), 4, 0, (LogIndex(1), members.into()));
-        let mut maker = ChunkMaker::with_prefix(state, prefix.into());
+        let mut maker = begin(state, prefix.into());
         let (mut sequence, mut keys, mut chunks) = (ChunkSequence::default(), Vec::new(), 0);
         while !maker.is_complete() {
             let content = sequence.read(&maker.next(&about), |record| {
@@ -151,7 +167,10 @@ mod tests {
             let Ok(content) = content else { panic!("chunk {chunks} can't be read") };
             assert_eq!(matches!(content, ChunkContent::About(_)), chunks == 0);
             assert_eq!(matches!(content, ChunkContent::End { .. }), maker.is_complete());
-            assert_eq!(matches!(content, ChunkContent::Auxiliary(_)), chunks == 1 && !prefix.is_empty());
+            assert_eq!(
+                matches!(content, ChunkContent::Auxiliary(_)),
+                chunks == 1 && maker.items == Items::LifetimesBeforeRecords
+            );
             chunks += 1;
         }
         (keys, chunks)
@@ -168,11 +187,11 @@ mod tests {
         }
         all.sort();
         for prefix in ["", "0", "1/", "1/0", "10", "1/499", "3", "\u{0}"] {
-            let (found, chunks) = keys(&store, prefix);
+            let (found, chunks) = keys(&store, ChunkMaker::with_prefix, prefix);
             let expected: Vec<String> = all.iter().filter(|key| key.starts_with(prefix)).cloned().collect();
             assert_eq!(found, expected, "{prefix:?}");
-            let item_chunks = usize::from(!prefix.is_empty());
-            assert_eq!(chunks - item_chunks > 3, expected.len() > 260, "{prefix:?} has {chunks} chunks");
+            assert_eq!(chunks > 3, expected.len() > 260, "{prefix:?} has {chunks} chunks");
+            assert_eq!(keys(&store, ChunkMaker::for_export, prefix), (expected, chunks + 1));
         }
     }
 }

@@ -66,6 +66,7 @@ fn requests(Known { lease, session, revision, leader }: Known) -> Rows {
         ("login", Request::Trace(TraceCommand::Begin)),
         ("backup", Request::Image { prefix: A }),
         ("backup", Request::ImageChunk { image: 1, chunk: 0 }),
+        ("backup", Request::ExportImage { prefix: A }),
         ("backup", Request::WholeImage),
         ("backup", Request::EtcdImage { taken_ms: 0, cluster_name: String::new(), may_be_stale: false }),
         ("monitor read:p/", Instruction::Survey("p/".into()).into()),

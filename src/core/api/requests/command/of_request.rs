@@ -33,6 +33,7 @@ impl Command {
             | Request::Changes(_)
             | Request::WatchSet(_)
             | Request::Image { .. }
+            | Request::ExportImage { .. }
             | Request::ImageChunk { .. }
             | Request::WholeImage
             | Request::EtcdImage { .. }

@@ -83,6 +83,7 @@ impl Talk {
             Request::Latency => "latency".into(),
             Request::Snapshot { .. } => "snapshot".into(),
             Request::Image { .. }
+            | Request::ExportImage { .. }
             | Request::ImageChunk { .. }
             | Request::WholeImage
             | Request::EtcdImage { .. }

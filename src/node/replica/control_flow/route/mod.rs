@@ -54,6 +54,7 @@ pub enum ReadRoute<'a> {
 #[derive(Clone, Copy, Debug)]
 pub enum BackupRoute<'a> {
     Image { prefix: &'a Bytes },
+    ExportImage { prefix: &'a Bytes },
     WholeImage,
     EtcdImage { taken_ms: u64, cluster_name: &'a str, may_be_stale: bool },
     Log(&'a LogPoll),
@@ -118,6 +119,7 @@ impl<'a> Route<'a> {
             RequestView::EtcdImage { taken_ms, cluster_name, may_be_stale } => {
                 Route::Backup(BackupRoute::EtcdImage { taken_ms: *taken_ms, cluster_name, may_be_stale: *may_be_stale })
             }
+            RequestView::ExportImage { prefix } => Route::Backup(BackupRoute::ExportImage { prefix }),
             RequestView::WholeImage => Route::Backup(BackupRoute::WholeImage),
             RequestView::Log(poll) => Route::Backup(BackupRoute::Log(poll)),
 

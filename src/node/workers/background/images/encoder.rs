@@ -20,6 +20,7 @@ impl ImageEncoder {
     pub fn new(format: ImageFormat, about: &SnapshotAbout, state: Frozen) -> ImageEncoder {
         match format {
             ImageFormat::Chunks { prefix } => ImageEncoder::Chunks(Box::new(ChunkMaker::with_prefix(state, prefix))),
+            ImageFormat::Export { prefix } => ImageEncoder::Chunks(Box::new(ChunkMaker::for_export(state, prefix))),
             ImageFormat::Etcd { taken_ms, cluster_name } => {
                 ImageEncoder::Etcd(Box::new(SnapshotWriter::new(&ImageHead { taken_ms, cluster_name }, about, state)))
             }

@@ -109,8 +109,8 @@ fn a_part_of_the_data_is_no_backup() {
     let mut rig = Rig::default();
     let first = rig.begin("b/").unwrap();
     assert_eq!((first.keys, first.bytes), (3, 0), "the size is unknown");
-    assert_eq!([1, 2, 3].map(|chunk| rig.ask(first.image, chunk).1.unwrap().is_last), [false, false, true]);
-    assert_eq!(rig.ask(first.image, 4).0, None);
+    assert_eq!([1, 2].map(|chunk| rig.ask(first.image, chunk).1.unwrap().is_last), [false, true]);
+    assert_eq!(rig.ask(first.image, 3).0, None);
 }
 
 #[test]

@@ -5,10 +5,11 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `source` | collects the keys with their TTLs, from a cluster or a backup |
+//! | `source` | reads the keys with their TTLs, from a cluster or a backup |
+//! | `spool` | keeps keys whose TTLs follow later |
 //! | `marks` | the start and the end of the text |
 //!
-//! The start mark comes first, before the keys are collected. Otherwise a killed export could leave an empty text, which is a
+//! The start mark comes first, before the keys are read. Otherwise a killed export could leave an empty text, which is a
 //! valid input for an import.
 //!
 //! If the export fails, its last line in a stream is an error (`ERR ...`, or an object with `error`), which no reader accepts. A
@@ -16,6 +17,7 @@
 
 pub(crate) mod marks;
 pub(crate) mod source;
+mod spool;
 
 use std::ffi::OsString;
 use std::io::{self, ErrorKind, Write};
@@ -35,7 +37,7 @@ use rustix::fs::{FileType, fstat};
 use serde_json::json;
 
 use self::marks::Mark;
-use self::source::{ExportedKey, ExportedKeys, SourceError};
+use self::source::{ExportedKey, KeySink, SourceError, export_backup, export_cluster};
 use crate::arguments::client::{PrefixFlag, TransferArgs};
 use crate::backup::file::{Refusal, open_backup};
 use crate::backup::key_args::KeyArgs;
@@ -48,9 +50,6 @@ use crate::output::readable::Style;
 use crate::output::{Format, emit, print_error};
 use crate::when::When;
 use crate::{Exit, output};
-
-/// The lines are written when they have this size.
-const WRITE_BYTES: usize = 64 * 1024;
 
 /// Writes all keys and values as text or as files, as of one moment
 #[derive(Args, Debug)]
@@ -138,6 +137,7 @@ impl From<SourceError> for ExportError {
         match error {
             SourceError::Cluster(error) => ExportError::Source(error),
             SourceError::File(refusal) => refusal.into(),
+            SourceError::Sink(error) => ExportError::Sink(error),
         }
     }
 }
@@ -221,9 +221,8 @@ fn export(
     // A bar would disturb a pager, or the text itself on a terminal.
     let is_file = || fstat(io::stdout()).is_ok_and(|found| FileType::from_raw_mode(found.st_mode).is_file());
     let has_bar = !destination.is_terminal() && (!destination.is_stdout() || is_file());
-    let collected = collect(args, backup, interrupt, has_bar.then(|| Progress::new("export")));
-    let exported = collected.and_then(|keys| text.write_all(keys));
-    let revision = match exported {
+    let progress = has_bar.then(|| Progress::new("export"));
+    let revision = match write_keys(args, backup, interrupt, progress, &mut text) {
         Ok(revision) => revision,
         Err(ExportError::Sink(error)) => return unwritten(&error, destination),
         Err(ExportError::Source(error)) if destination.is_stream() => {
@@ -256,17 +255,21 @@ fn export(
     Exit::Done
 }
 
-fn collect(
+/// Writes all lines and the end mark. Returns the revision of the data.
+fn write_keys(
     args: &ExportArgs,
     backup: Option<Opened>,
     interrupt: &Interrupt,
     progress: Option<Progress>,
-) -> Result<ExportedKeys, ExportError> {
+    text: &mut Text<NewFile>,
+) -> Result<Revision, ExportError> {
     let prefix = args.prefix.as_bytes();
-    Ok(match backup {
-        None => ExportedKeys::from_cluster(&mut args.servers.client(interrupt), prefix, progress)?,
-        Some(backup) => ExportedKeys::from_backup(backup?, prefix, progress)?,
-    })
+    let revision = match backup {
+        None => export_cluster(&mut args.servers.client(interrupt), prefix, progress, text)?,
+        Some(backup) => export_backup(backup?, prefix, progress, text)?,
+    };
+    text.end().map_err(ExportError::Sink)?;
+    Ok(revision)
 }
 
 /// A reader of standard output may close the pipe, as `head` does.
@@ -315,19 +318,6 @@ impl<W: Write> Text<W> {
         Ok(text)
     }
 
-    /// Writes all lines, and returns the revision of the data.
-    fn write_all(&mut self, mut keys: ExportedKeys) -> Result<Revision, ExportError> {
-        for key in &mut keys {
-            self.add(&key?);
-            if self.lines.len() >= WRITE_BYTES {
-                self.flush().map_err(ExportError::Sink)?;
-            }
-        }
-        self.add_end_mark();
-        self.write(self.lines.len()).map_err(ExportError::Sink)?;
-        Ok(keys.revision)
-    }
-
     /// Completes the last line, and adds a line that no reader accepts.
     fn end_with(&mut self, error: &Error) {
         self.lines.extend_from_slice(&output::failure(error, self.format));
@@ -335,18 +325,7 @@ impl<W: Write> Text<W> {
         let _ = self.write(self.lines.len());
     }
 
-    fn add(&mut self, key: &ExportedKey) {
-        self.keys += 1;
-        if self.format == Format::Json {
-            return self.add_object(key);
-        }
-        if let Some(ttl) = key.ttl {
-            self.lines.extend_from_slice(format!("TTL {}ms ", ttl.as_millis()).as_bytes());
-        }
-        raftkv_wire::write_put(&key.key, &key.value, &mut self.lines);
-    }
-
-    fn add_object(&mut self, ExportedKey { key, value, ttl }: &ExportedKey) {
+    fn add_object(&mut self, ExportedKey { key, value, ttl }: ExportedKey<'_>) {
         output::record_line(key, value, &mut self.lines);
         if let Some(ttl) = ttl {
             self.lines.truncate(self.lines.len() - b"}\n".len());
@@ -354,25 +333,39 @@ impl<W: Write> Text<W> {
         }
     }
 
-    /// In JSON, the mark precedes the last line end, which no write has taken yet.
-    fn add_end_mark(&mut self) {
+    /// Writes the end mark. In JSON, the mark precedes the last line end, which no write has taken yet.
+    fn end(&mut self) -> io::Result<()> {
         let line_end = match self.format {
             Format::Json => self.lines.split_off(self.lines.len().saturating_sub(1)),
             Format::Text | Format::Raw => BytesMut::from("\n"),
         };
         self.lines.extend_from_slice(Mark::End.bytes(self.format));
         self.lines.extend_from_slice(&line_end);
+        self.write(self.lines.len())
+    }
+
+    fn write(&mut self, bytes: usize) -> io::Result<()> {
+        self.bytes += bytes as u64;
+        self.sink.write_all(&self.lines.split_to(bytes))
+    }
+}
+
+impl<W: Write> KeySink for Text<W> {
+    fn add(&mut self, key: ExportedKey<'_>) {
+        self.keys += 1;
+        if self.format == Format::Json {
+            return self.add_object(key);
+        }
+        if let Some(ttl) = key.ttl {
+            self.lines.extend_from_slice(format!("TTL {}ms ", ttl.as_millis()).as_bytes());
+        }
+        raftkv_wire::write_put(key.key, key.value, &mut self.lines);
     }
 
     /// The end of the last line waits for the next write: its LF, and the brace of an object.
     fn flush(&mut self) -> io::Result<()> {
         let held_bytes = if self.format == Format::Json { 2 } else { 1 };
         self.write(self.lines.len().saturating_sub(held_bytes))
-    }
-
-    fn write(&mut self, bytes: usize) -> io::Result<()> {
-        self.bytes += bytes as u64;
-        self.sink.write_all(&self.lines.split_to(bytes))
     }
 }
 
@@ -385,7 +378,7 @@ mod tests {
         for (format, expected) in [(Format::Text, "PUT a 1"), (Format::Json, r#"{"key":"a","value":"1""#)] {
             let mut written = Vec::new();
             let mut text = Text::begin(&mut written, format).unwrap();
-            text.add(&ExportedKey { key: b"a".into(), value: b"1".into(), ttl: None });
+            text.add(ExportedKey { key: b"a", value: b"1", ttl: None });
             assert!(text.flush().is_ok() && text.flush().is_ok());
             assert_eq!(written.trim_ascii_start(), expected.as_bytes());
         }

@@ -1,4 +1,4 @@
-//! Collects the keys of an export with their values and TTLs, as of one revision.
+//! Reads the keys of an export with their values and TTLs, as of one revision.
 //!
 //! | source | is used for | because |
 //! |---|---|---|
@@ -7,11 +7,11 @@
 //! | an image of all keys | a prefix at such a node, if the cluster refuses the pages | |
 //! | a backup | `--from` | |
 //!
-//! An image may state the TTLs after its last value. So the values wait in a temporary file without a name, and only the expiring
-//! keys stay in memory. A slow reader of the export therefore holds no image, and needs no history.
+//! A backup and an image of 0.3.5 state the TTLs after their last value, so their keys wait in a [`Spool`]. All other keys go to
+//! the sink as they arrive. Only the expiring keys stay in memory.
 
 use std::collections::HashMap;
-use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
+use std::io;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
@@ -20,12 +20,12 @@ use raftkv_api::{ErrorCode, KeyRange};
 use raftkv_backup::{BackupFile, ImagePart};
 use raftkv_base::limits::{TTL_MAX, TTL_MIN};
 use raftkv_base::{LeaseId, Revision};
-use raftkv_client::{Client, Error};
+use raftkv_client::{Client, Error, Image};
 use raftkv_clock::unix_ms;
 use raftkv_disk::{ChunkContent, records_of_chunk};
 use raftkv_kv::{BackupItem, BadRecord, KeyExpiry};
-use tempfile::SpooledTempFile;
 
+use super::spool::Spool;
 use crate::access::own;
 use crate::backup::file::Refusal;
 use crate::failure::Failure;
@@ -33,13 +33,11 @@ use crate::input::interrupt::stop_if_interrupted;
 use crate::output::progress::{Progress, Waiting};
 use crate::past::{keys_at, unexpected};
 
-/// A smaller export needs no temporary file.
-const MEMORY_BYTES_MAX: usize = 32 * 1024 * 1024;
-
 pub enum SourceError {
     Cluster(Error),
     /// The backup or the temporary file has failed.
     File(Refusal),
+    Sink(io::Error),
 }
 
 impl From<Error> for SourceError {
@@ -48,98 +46,80 @@ impl From<Error> for SourceError {
     }
 }
 
-impl From<io::Error> for SourceError {
-    fn from(error: io::Error) -> SourceError {
-        let folder = std::env::temp_dir();
-        let message = format!(
-            "the export's temporary file in {}: {error}; set TMPDIR to a folder with space for all exported keys",
-            folder.display()
-        );
-        SourceError::File(Refusal { code: "output", message })
-    }
-}
-
 impl From<SourceError> for Failure {
     fn from(error: SourceError) -> Failure {
         match error {
             SourceError::Cluster(error) => error.into(),
             SourceError::File(refusal) => refusal.into(),
+            SourceError::Sink(error) => Failure::new("output", error.to_string()),
         }
     }
 }
 
-pub struct ExportedKey {
-    pub key: Vec<u8>,
-    pub value: Vec<u8>,
+#[derive(Clone, Copy)]
+pub struct ExportedKey<'a> {
+    pub key: &'a [u8],
+    pub value: &'a [u8],
     /// The time that the key or its lease had left. `None`: the key is permanent.
     pub ttl: Option<Duration>,
 }
 
-/// The keys of an export, in their order.
-pub struct ExportedKeys {
-    pub revision: Revision,
-    /// The number of keys that the iterator has not returned yet.
-    left: u64,
-    pairs: BufReader<SpooledTempFile>,
-    lifetimes: Lifetimes,
-}
+/// Takes the keys of an export, in their order.
+pub trait KeySink {
+    fn add(&mut self, key: ExportedKey<'_>);
 
-impl ExportedKeys {
-    /// Pages and images are linearizable. So the command of a watch sees the change for which it runs.
-    pub fn from_cluster(
-        client: &mut Client,
-        prefix: &[u8],
-        progress: Option<Progress>,
-    ) -> Result<ExportedKeys, SourceError> {
-        let waiting = Waiting::new(client);
-        let may_take_image = !own::lacks_right_to_images(client)?;
-        drop(waiting);
-        if !may_take_image {
-            return Collector::new(prefix, progress).read_pages(client);
-        }
-        match Collector::new(prefix, progress).read_image(client, prefix) {
-            Ok(Some(keys)) => Ok(keys),
-            Ok(None) => ExportedKeys::from_older_node(client, prefix),
-            Err(SourceError::Cluster(error)) if error.is(ErrorCode::PermissionDenied) => {
-                Collector::new(prefix, None).read_pages(client)
-            }
-            Err(error) => Err(error),
-        }
-    }
-
-    fn from_older_node(client: &mut Client, prefix: &[u8]) -> Result<ExportedKeys, SourceError> {
-        // The role `backup` grants only images, and a refused read would appear in the audit log.
-        if own::may_read(client, prefix).is_ok_and(|may_read| may_read) {
-            match Collector::new(prefix, None).read_pages(client) {
-                Err(SourceError::Cluster(Error::Refused(_))) => {}
-                read => return read,
-            }
-        }
-        Ok(Collector::new(prefix, None).read_image(client, b"")?.expect("an image of all keys has their TTLs"))
-    }
-
-    pub fn from_backup(
-        backup: BackupFile,
-        prefix: &[u8],
-        progress: Option<Progress>,
-    ) -> Result<ExportedKeys, SourceError> {
-        Collector::new(prefix, progress).read_backup(backup)
-    }
-
-    fn read_key(&mut self) -> Result<ExportedKey, SourceError> {
-        stop_if_interrupted()?;
-        let key = read_sized(&mut self.pairs)?;
-        Ok(ExportedKey { ttl: self.lifetimes.ttl_of(&key), key, value: read_sized(&mut self.pairs)? })
+    /// Follows each page or chunk of keys.
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 
-impl Iterator for ExportedKeys {
-    type Item = Result<ExportedKey, SourceError>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        self.left = self.left.checked_sub(1)?;
-        Some(self.read_key())
+/// Returns the revision of the keys. Pages and images are linearizable, so the command of a watch sees the change for which it runs.
+pub fn export_cluster(
+    client: &mut Client,
+    prefix: &[u8],
+    progress: Option<Progress>,
+    sink: &mut impl KeySink,
+) -> Result<Revision, SourceError> {
+    let waiting = Waiting::new(client);
+    let may_take_image = !own::lacks_right_to_images(client)?;
+    drop(waiting);
+    if !may_take_image {
+        return KeyReader::new(prefix, progress, sink).read_pages(client);
     }
+    let waiting = Waiting::new(client);
+    let image = client.export_image(prefix.to_vec());
+    drop(waiting);
+    match image {
+        Ok(image) => match KeyReader::new(prefix, progress, sink).read_image(image, prefix)? {
+            Some(revision) => Ok(revision),
+            None => export_older_node(client, prefix, sink),
+        },
+        Err(error) if error.is(ErrorCode::PermissionDenied) => KeyReader::new(prefix, None, sink).read_pages(client),
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn export_older_node(client: &mut Client, prefix: &[u8], sink: &mut impl KeySink) -> Result<Revision, SourceError> {
+    // The role `backup` grants only images, and a refused read would appear in the audit log.
+    if own::may_read(client, prefix).is_ok_and(|may_read| may_read) {
+        match KeyReader::new(prefix, None, sink).spooled().read_pages(client) {
+            Err(SourceError::Cluster(Error::Refused(_))) => {}
+            read => return read,
+        }
+    }
+    let revision = KeyReader::new(prefix, None, sink).read_image(client.export_image("")?, b"")?;
+    Ok(revision.expect("an image of all keys has their TTLs"))
+}
+
+/// Returns the revision of the keys.
+pub fn export_backup(
+    backup: BackupFile,
+    prefix: &[u8],
+    progress: Option<Progress>,
+    sink: &mut impl KeySink,
+) -> Result<Revision, SourceError> {
+    KeyReader::new(prefix, progress, sink).spooled().read_backup(backup)
 }
 
 /// All times are in cluster time.
@@ -161,28 +141,29 @@ impl Lifetimes {
     }
 }
 
-struct Collector<'a> {
+struct KeyReader<'a, S> {
     prefix: &'a [u8],
     progress: Option<Progress>,
-    /// Each key and each value follows its length.
-    pairs: BufWriter<SpooledTempFile>,
-    count: u64,
-    /// The first failed write to `pairs`. The readers of chunks can't pass it on.
-    failure: Option<io::Error>,
+    sink: &'a mut S,
+    /// `None`: each key's lifetime is known before its value arrives.
+    spool: Option<Spool>,
     lifetimes: Lifetimes,
 }
 
-impl Collector<'_> {
-    fn new(prefix: &[u8], progress: Option<Progress>) -> Collector<'_> {
-        let pairs = BufWriter::new(SpooledTempFile::new(MEMORY_BYTES_MAX));
-        Collector { prefix, progress, pairs, count: 0, failure: None, lifetimes: Lifetimes::default() }
+impl<'a, S: KeySink> KeyReader<'a, S> {
+    fn new(prefix: &'a [u8], progress: Option<Progress>, sink: &'a mut S) -> Self {
+        KeyReader { prefix, progress, sink, spool: None, lifetimes: Lifetimes::default() }
+    }
+
+    /// The sink gets no key before the source has ended.
+    fn spooled(self) -> Self {
+        KeyReader { spool: Some(Spool::default()), ..self }
     }
 
     /// Fails if the history drops the revision of the first page before the last page.
-    fn read_pages(mut self, client: &mut Client) -> Result<ExportedKeys, SourceError> {
+    fn read_pages(mut self, client: &mut Client) -> Result<Revision, SourceError> {
         let mut unread = Some(KeyRange::prefix(self.prefix));
         let mut revision = None;
-        let mut key_of_lease = HashMap::new();
         while let Some(range) = unread {
             let (page, page_revision) = keys_at(client, range.clone(), revision)?;
             if revision.is_none() {
@@ -191,57 +172,58 @@ impl Collector<'_> {
             }
             for Difference { key, new, .. } in page.differences {
                 let KeyState { value, expiry } = new.ok_or_else(unexpected)?;
-                self.add_pair(&key, &value);
                 match expiry {
                     PastExpiry::Never => {}
                     PastExpiry::DeadlineMs(deadline_ms) => self.add_expiry(&key, KeyExpiry::DeadlineMs(deadline_ms)),
-                    PastExpiry::Lease(id) => {
-                        self.add_expiry(&key, KeyExpiry::Lease(id));
-                        key_of_lease.entry(id).or_insert_with(|| Bytes::copy_from_slice(&key));
-                    }
+                    PastExpiry::Lease(id) => self.add_leased_key(client, &key, id)?,
                 }
+                self.add_pair(&key, &value);
             }
-            self.check()?;
+            self.flush()?;
             unread = page.next.map(|start| KeyRange { start, ..range });
-        }
-        for (id, key) in key_of_lease {
-            let left_ms = lease_time_left(client, id, key)?.as_millis() as u64;
-            self.lifetimes.lease_deadlines_ms.insert(id, self.lifetimes.now_ms.saturating_add(left_ms));
         }
         self.finish(revision.expect("each range has a first page"))
     }
 
-    /// `None`: the node has left out the TTLs. In the image of a prefix, they begin with the second chunk.
-    fn read_image(mut self, client: &mut Client, prefix: &[u8]) -> Result<Option<ExportedKeys>, SourceError> {
-        let waiting = Waiting::new(client);
-        let mut image = client.image(prefix.to_vec())?;
-        drop(waiting);
+    fn add_leased_key(&mut self, client: &mut Client, key: &[u8], id: LeaseId) -> Result<(), Error> {
+        self.add_expiry(key, KeyExpiry::Lease(id));
+        if !self.lifetimes.lease_deadlines_ms.contains_key(&id) {
+            let left_ms = lease_time_left(client, id, Bytes::copy_from_slice(key))?.as_millis() as u64;
+            self.lifetimes.lease_deadlines_ms.insert(id, self.lifetimes.now_ms.saturating_add(left_ms));
+        }
+        Ok(())
+    }
+
+    /// `None`: a node of 0.3.5 has left the TTLs out of the image of a `prefix`. The sink has got no key then.
+    fn read_image(mut self, mut image: Image, prefix: &[u8]) -> Result<Option<Revision>, SourceError> {
+        self = self.spooled();
         let (mut number, mut done) = (0, 0);
         while let Some(chunk) = image.next_chunk()? {
             let content = self
                 .add_chunk(&chunk, number)
                 .map_err(|why| Error::BadAnswer { address: image.address().to_string(), why })?;
-            if number == 1 && !prefix.is_empty() && !matches!(content, ChunkContent::Auxiliary(_)) {
-                return Ok(None);
+            match (number, content) {
+                (1, ChunkContent::Auxiliary(_)) => self.spool = None,
+                (1, _) if !prefix.is_empty() => return Ok(None),
+                _ => {}
             }
-            self.check()?;
+            self.flush()?;
             number += 1;
             done += chunk.len() as u64;
             self.report(done, image.bytes());
         }
-        self.finish(image.revision()).map(Some)
+        let revision = image.revision();
+        drop(image);
+        self.finish(revision).map(Some)
     }
 
-    fn read_backup(
-        mut self,
-        BackupFile { name, bytes, mut image, .. }: BackupFile,
-    ) -> Result<ExportedKeys, SourceError> {
+    fn read_backup(mut self, BackupFile { name, bytes, mut image, .. }: BackupFile) -> Result<Revision, SourceError> {
         // Otherwise an import would revive the keys that have expired since the backup.
         let age_ms = unix_ms(SystemTime::now()).saturating_sub(image.head().taken_ms);
         self.lifetimes.now_ms = image.about().cluster_time_ms.saturating_add(age_ms);
         let refuse = |error| SourceError::File(Refusal::new(&name, error));
         while image.next_parts(|part| self.add_part(part)).map_err(refuse)? {
-            self.check()?;
+            self.flush()?;
             self.report(image.bytes_read(), bytes);
         }
         self.finish(image.about().revision)
@@ -274,9 +256,12 @@ impl Collector<'_> {
     }
 
     fn add_pair(&mut self, key: &[u8], value: &[u8]) {
-        if key.starts_with(self.prefix) && self.failure.is_none() {
-            self.count += 1;
-            self.failure = [key, value].into_iter().try_for_each(|bytes| write_sized(&mut self.pairs, bytes)).err();
+        if !key.starts_with(self.prefix) {
+            return;
+        }
+        match &mut self.spool {
+            Some(spool) => spool.add(key, value),
+            None => self.sink.add(ExportedKey { key, value, ttl: self.lifetimes.ttl_of(key) }),
         }
     }
 
@@ -287,9 +272,10 @@ impl Collector<'_> {
     }
 
     /// Call this after each page or chunk.
-    fn check(&mut self) -> Result<(), SourceError> {
-        if let Some(error) = self.failure.take() {
-            return Err(error.into());
+    fn flush(&mut self) -> Result<(), SourceError> {
+        match &mut self.spool {
+            Some(spool) => spool.end_block().map_err(SourceError::File)?,
+            None => self.sink.flush().map_err(SourceError::Sink)?,
         }
         Ok(stop_if_interrupted()?)
     }
@@ -300,10 +286,13 @@ impl Collector<'_> {
         }
     }
 
-    fn finish(self, revision: Revision) -> Result<ExportedKeys, SourceError> {
-        let mut pairs = self.pairs.into_inner().map_err(io::Error::from)?;
-        pairs.rewind()?;
-        Ok(ExportedKeys { revision, left: self.count, pairs: BufReader::new(pairs), lifetimes: self.lifetimes })
+    fn finish(mut self, revision: Revision) -> Result<Revision, SourceError> {
+        if let Some(mut spool) = self.spool.take() {
+            while spool.take_block(|key, value| self.add_pair(key, value)).map_err(SourceError::File)? {
+                self.flush()?;
+            }
+        }
+        Ok(revision)
     }
 }
 
@@ -316,17 +305,4 @@ fn lease_time_left(client: &mut Client, id: LeaseId, key: Bytes) -> Result<Durat
         Err(error) if error.is(ErrorCode::PermissionDenied) => Ok(Duration::ZERO),
         left => Ok(left?.unwrap_or_default().time),
     }
-}
-
-fn write_sized(out: &mut impl Write, bytes: &[u8]) -> io::Result<()> {
-    out.write_all(&bytes.len().to_ne_bytes())?;
-    out.write_all(bytes)
-}
-
-fn read_sized(input: &mut impl Read) -> io::Result<Vec<u8>> {
-    let mut length = [0; size_of::<usize>()];
-    input.read_exact(&mut length)?;
-    let mut bytes = vec![0; usize::from_ne_bytes(length)];
-    input.read_exact(&mut bytes)?;
-    Ok(bytes)
 }
