@@ -25,7 +25,6 @@ use core::net::{IpAddr, Ipv6Addr};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use raftkv_api::access::limits::PASSWORD_BYTES_MAX;
 use raftkv_api::access::{Caller, Secret};
 use raftkv_base::Moment;
 
@@ -117,8 +116,9 @@ impl RateBucket {
 #[derive(Debug)]
 struct PendingAttempt<W> {
     attempt: LoginAttempt,
-    /// A keyed hash of the user and the password. `None`: the password is new, and needs its hash.
+    /// A keyed hash of the user and the bytes of the password that count. `None`: the password is new, and needs its hash.
     digest: Option<[u8; 32]>,
+    is_rescue: bool,
     buckets: Vec<RateBucket>,
     waiters: Vec<W>,
     deadline: Moment,
@@ -178,7 +178,7 @@ impl<W> Logins<W> {
             running: None,
             answers: Vec::new(),
         };
-        logins.rescue = rescue.map(|password| logins.digest(ROOT, password));
+        logins.rescue = rescue.map(|password| logins.digest(ROOT, password.expose()));
         logins
     }
 
@@ -190,16 +190,19 @@ impl<W> Logins<W> {
         self.rescue.is_some()
     }
 
-    fn digest(&self, user: &str, password: &Secret) -> [u8; 32] {
-        let counted = &password.expose()[..password.expose().len().min(PASSWORD_BYTES_MAX)];
-        secrets::keyed_hash(&self.key, &[user.as_bytes(), counted])
+    fn digest(&self, user: &str, password: &[u8]) -> [u8; 32] {
+        secrets::keyed_hash(&self.key, &[user.as_bytes(), password])
     }
 
     pub fn add(&mut self, now: Moment, mut attempt: LoginAttempt, waiter: W, deadline: Moment) {
         attempt.address = source_of(attempt.address);
-        let digest = Some(self.digest(&attempt.user, &attempt.password));
+        let of_all_bytes = self.digest(&attempt.user, attempt.password.expose());
+        let is_rescue = self.rescue == Some(of_all_bytes);
+        let cut = attempt.stored.as_ref().and_then(|(_, hash)| secrets::cut_for(&attempt.password, hash));
+        let digest = Some(cut.map_or(of_all_bytes, |counted| self.digest(&attempt.user, counted)));
         let is_same = |pending: &&mut PendingAttempt<W>| {
             pending.digest == digest
+                && pending.is_rescue == is_rescue
                 && pending.attempt.address == attempt.address
                 && pending.attempt.stored == attempt.stored
         };
@@ -213,7 +216,7 @@ impl<W> Logins<W> {
             }
             _ => vec![RateBucket::Address(attempt.address), RateBucket::User(attempt.user.clone())],
         };
-        let pending = PendingAttempt { attempt, digest, buckets, waiters: vec![waiter], deadline };
+        let pending = PendingAttempt { attempt, digest, is_rescue, buckets, waiters: vec![waiter], deadline };
         if !self.find_slot_for(&pending) {
             return self.answer(pending, PasswordVerdict::Busy);
         }
@@ -232,7 +235,14 @@ impl<W> Logins<W> {
     pub fn add_new_password(&mut self, password: Secret, waiter: W, deadline: Moment) {
         let attempt =
             LoginAttempt { address: Ipv6Addr::UNSPECIFIED.into(), user: String::new(), password, stored: None };
-        let pending = PendingAttempt { attempt, digest: None, buckets: Vec::new(), waiters: vec![waiter], deadline };
+        let pending = PendingAttempt {
+            attempt,
+            digest: None,
+            is_rescue: false,
+            buckets: Vec::new(),
+            waiters: vec![waiter],
+            deadline,
+        };
         if self.hashing.len() >= 2 * HASHING_MAX {
             return self.answer(pending, PasswordVerdict::Busy);
         }
@@ -277,7 +287,7 @@ impl<W> Logins<W> {
         if !has_capacity || (!pending.is_known() && self.hashing.len() >= HASHING_MAX) {
             return self.paced.push(pending);
         }
-        if pending.digest == self.rescue {
+        if pending.is_rescue {
             return self.answer(pending, PasswordVerdict::Right(Caller::RESCUE));
         }
         if let Some(caller) = pending.caller().filter(|caller| self.remembered.get(caller) == pending.digest.as_ref()) {

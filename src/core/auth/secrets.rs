@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use orion::hazardous::hash::blake2::blake2b::Hasher;
 use orion::hazardous::mac::blake2b::{Blake2b, SecretKey};
+use raftkv_api::access::limits::PASSWORD_BYTES_MAX;
 use raftkv_api::access::{Caller, Secret, TOKEN_PREFIX};
 
 /// The cost of new hashes, as in etcd. One hash takes about 50 ms.
@@ -23,16 +24,42 @@ pub const SIGNED_PREFIX: &str = "rkvs_";
 /// Stands in for the hash of an unknown user, so that the answer takes as long.
 pub(crate) const DECOY_HASH: &str = "$2b$10$......................4kvtVdQnS8yGmJ1cB0pZxWq7uLrT2He";
 
+/// A salt that begins with these bytes promises that bcrypt has seen the whole password. A format constant.
+///
+/// A longer password must still fit a hash without the mark, because older versions of etcd have cut new passwords silently. The mark
+/// is in the salt, so that the hash stays an ordinary one for etcd and for older nodes. 96 random bits remain.
+const WHOLE_PASSWORD_MARK: [u8; 4] = *b"rkv1";
+
+/// bcrypt cuts a long password. It also repeats a short one, with a zero byte in between, so `a` and `a\0a` have the same hash.
+fn is_seen_whole(password: &Secret) -> bool {
+    password.expose().len() <= PASSWORD_BYTES_MAX && !password.expose().contains(&0)
+}
+
+fn is_of_whole_password(hash: &Secret) -> bool {
+    let parts = str::from_utf8(hash.expose()).ok().and_then(|hash| hash.parse::<bcrypt::HashParts>().ok());
+    parts.is_some_and(|parts| parts.get_salt_raw().starts_with(&WHOLE_PASSWORD_MARK))
+}
+
+/// The start of a long password, if `hash` ignores the rest. `None`: all bytes count.
+pub(crate) fn cut_for<'a>(password: &'a Secret, hash: &Secret) -> Option<&'a [u8]> {
+    let is_cut = password.expose().len() > PASSWORD_BYTES_MAX && !is_of_whole_password(hash);
+    is_cut.then(|| &password.expose()[..PASSWORD_BYTES_MAX])
+}
+
 /// Slow. `salt` must be random.
-pub fn hash_password(password: &Secret, cost: u32, salt: [u8; 16]) -> Secret {
+pub fn hash_password(password: &Secret, cost: u32, mut salt: [u8; 16]) -> Secret {
+    if is_seen_whole(password) {
+        salt[..WHOLE_PASSWORD_MARK.len()].copy_from_slice(&WHOLE_PASSWORD_MARK);
+    }
     let parts = bcrypt::hash_with_salt(password.expose(), cost, salt).expect("the cost is in bcrypt's range");
     // etcd writes this version.
     Secret::new(parts.format_for_version(bcrypt::Version::TwoA))
 }
 
-/// Slow.
+/// Slow, also for a password that is too long. A quick refusal would show that the user exists.
 pub fn verify_password(password: &Secret, hash: &Secret) -> bool {
-    str::from_utf8(hash.expose()).is_ok_and(|hash| bcrypt::verify(password.expose(), hash).unwrap_or(false))
+    let fits = str::from_utf8(hash.expose()).is_ok_and(|hash| bcrypt::verify(password.expose(), hash).unwrap_or(false));
+    fits && (is_seen_whole(password) || !is_of_whole_password(hash))
 }
 
 /// Every node repeats this check, so it does not depend on a library.

@@ -189,3 +189,34 @@ fn the_rescue_password_fits_only_root() {
         .map(|(user, password)| node.log_in(address(1), user, password).0);
     assert_eq!(verdicts, [PasswordVerdict::Right(Caller::RESCUE), PasswordVerdict::Wrong, PasswordVerdict::Wrong]);
 }
+
+/// Logs in as root, and computes the real hashes.
+fn verdict_for(logins: &mut Logins<()>, hash: &Secret, password: &str) -> PasswordVerdict {
+    let stored = Some((ANN, hash.clone()));
+    let attempt = LoginAttempt { address: address(1), user: ROOT.into(), password: Secret::new(password), stored };
+    logins.add(Moment::ZERO, attempt, (), Moment::ZERO + STEP);
+    if let Some(job) = logins.take_job(Moment::ZERO) {
+        logins.on_result(job.run([0; 16]));
+    }
+    logins.take_replies().remove(0).1
+}
+
+#[test]
+fn a_remembered_password_counts_the_same_bytes_as_its_hash() {
+    let password = "p".repeat(72);
+    let new_hash = crate::secrets::hash_password(&Secret::new(&password), 4, [7; 16]);
+    let hash_of_etcd = plain_hash(password.as_bytes());
+    for (hash, expected) in [(new_hash, PasswordVerdict::Wrong), (hash_of_etcd, PasswordVerdict::Right(ANN))] {
+        let mut logins = Logins::new(Secret::new("key"), None);
+        assert_eq!(verdict_for(&mut logins, &hash, &password), PasswordVerdict::Right(ANN));
+        assert_eq!(verdict_for(&mut logins, &hash, &format!("{password}x")), expected);
+    }
+}
+
+#[test]
+fn each_byte_of_the_rescue_password_counts() {
+    let (rescue, hash) = ("r".repeat(72), plain_hash(b"lost"));
+    let mut logins = Logins::new(Secret::new("key"), Some(&Secret::new(&rescue)));
+    assert_eq!(verdict_for(&mut logins, &hash, &rescue), PasswordVerdict::Right(Caller::RESCUE));
+    assert_eq!(verdict_for(&mut logins, &hash, &format!("{rescue}x")), PasswordVerdict::Wrong);
+}

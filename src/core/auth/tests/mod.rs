@@ -16,6 +16,11 @@ use raftkv_base::Random;
 
 use crate::{Access, NoLeases, ROOT};
 
+/// A hash as etcd writes it.
+fn plain_hash(password: &[u8]) -> Secret {
+    Secret::new(bcrypt::hash_with_salt(password, 4, [7; 16]).unwrap().format_for_version(bcrypt::Version::TwoA))
+}
+
 fn apply(access: &mut Access, changes: impl IntoIterator<Item = AccessChange>) {
     for change in changes {
         assert_eq!(access.apply(Caller::NODE, &change), Ok(()), "{change:?}");

@@ -13,6 +13,32 @@ fn a_hash_fits_only_its_password() {
     assert_eq!(fits, [true, false, false, false]);
 }
 
+#[test]
+fn each_byte_of_a_new_password_counts() {
+    let longest = "p".repeat(72);
+    let cases =
+        [(&longest[..], format!("{longest}x")), (&longest[1..], format!("{}\0", &longest[1..])), ("a", "a\0a".into())];
+    for (password, other) in cases {
+        let hash = hash_password(&Secret::new(password), 4, [7; 16]);
+        assert!(verify_password(&Secret::new(password), &hash), "{password:?}");
+        assert!(!verify_password(&Secret::new(other), &hash), "{password:?}");
+        // etcd and older nodes check the hash in this way.
+        assert!(bcrypt::verify(password, str::from_utf8(hash.expose()).unwrap()).unwrap());
+    }
+}
+
+#[test]
+fn a_long_password_fits_its_hash_from_etcd() {
+    let password = Secret::new("p".repeat(100));
+    assert!(verify_password(&password, &plain_hash(password.expose())));
+}
+
+#[test]
+fn a_new_password_with_a_zero_byte_fits_its_hash() {
+    let password = Secret::new("a\0b");
+    assert!(verify_password(&password, &hash_password(&password, 4, [7; 16])));
+}
+
 /// The library would refuse a malformed hash at once, and the quick answer would show that the user is unknown.
 #[test]
 fn the_decoy_costs_a_whole_hash_of_the_usual_cost() {
