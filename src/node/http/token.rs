@@ -28,7 +28,7 @@ pub fn issue(request: &HttpRequest) -> Handled {
     }
     with_identity(|identity, site| {
         let served = &site.shared.served;
-        // While authentication is off, the node ignores an unknown name, and the request keeps the user of its certificate.
+        // While authentication is off, the node may ignore the header, and the request then keeps the user of its certificate.
         let certified = served.access().identify_certificate(&identity.user);
         let is_by_certificate = certified.is_some_and(|certified| certified.caller == identity.caller);
         if identity.caller.is_anonymous() || is_by_certificate || served.access().ignores_logins() {

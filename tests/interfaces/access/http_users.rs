@@ -82,5 +82,5 @@ fn a_certificate_gets_no_token_while_authentication_is_off() {
         |pair: &str| site.succeed(&format!("curl $AS_CLIENT -H X-Raftkv:1 -X POST -u {pair} https://$HTTP/v1/login"));
     eventually("a secret gets a token", || log_in(&format!("client:{}", token.trim())).contains("rkvs_"));
     let refusal = log_in("nobody:x");
-    assert!(refusal.contains("this login has no effect"), "{refusal}");
+    assert!(refusal.contains("no user has this name"), "{refusal}");
 }

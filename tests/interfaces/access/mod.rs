@@ -12,3 +12,4 @@ mod ordered_password;
 mod page;
 mod redis;
 mod turning_on;
+mod unknown_users;

@@ -95,12 +95,16 @@ pub struct Credentials {
     /// sets it, because a login at another port would outlast the token.
     #[doc(hidden)]
     pub signed_received_s: Option<u64>,
+    /// While authentication is off, an unknown user makes this login have no effect instead of failing. No protocol carries this
+    /// field. The node sets it for clients that rely on this answer of etcd or Redis.
+    #[doc(hidden)]
+    pub is_optional: bool,
 }
 
 impl Credentials {
     /// A user's name and password. One of the user's tokens may stand for the password.
     pub fn password(user: impl Into<String>, password: impl AsRef<[u8]>) -> Credentials {
-        Credentials { user: user.into(), secret: Secret::new(password), signed_received_s: None }
+        Credentials { user: user.into(), secret: Secret::new(password), signed_received_s: None, is_optional: false }
     }
 
     /// A token from `raftkv user token add`.

@@ -43,6 +43,12 @@ fn wrong() -> Error {
     Error::new(ErrorCode::LoginFailed, "the name, the password or the token is wrong")
 }
 
+/// While authentication is off, every client may list the users. So this message reveals nothing.
+fn unknown_user() -> Error {
+    let message = "no user has this name or token; authentication is off, so raftkv user list works without a login";
+    Error::new(ErrorCode::LoginFailed, message)
+}
+
 /// Empty credentials end the login of a connection.
 fn is_logout(Credentials { user, secret, .. }: &Credentials) -> bool {
     user.is_empty() && secret.expose().is_empty()
@@ -122,9 +128,15 @@ impl Authenticator {
         if let Some(now_s) = credentials.signed_received_s {
             return Some(finish_login(turn, auditor, login, identify_signed(&turn.state, secret, now_s)));
         }
-        if is_logout(credentials) || (self.mode == AccessMode::Off && !knows_user_of(&turn.state, credentials)) {
-            let result = Ok(Outcome::LoggedIn(Arc::new(identity_without_login(&turn.state, login.recipient.caller()))));
-            return Some(turn.cluster.reply(result));
+        if is_logout(credentials) {
+            return Some(reply_without_login(turn, login.recipient));
+        }
+        if self.mode == AccessMode::Off && !knows_user_of(&turn.state, credentials) {
+            // A client with a mistyped name would work outside its home. Without users, no name can be right.
+            if credentials.is_optional || turn.state.shared().served.access().user_count() == 0 {
+                return Some(reply_without_login(turn, login.recipient));
+            }
+            return Some(finish_login(turn, auditor, login, Err(unknown_user())));
         }
         let access = turn.state.shared().served.access();
         login.user = (access.has_user(user) || user == ROOT).then(|| user.clone());
@@ -192,12 +204,16 @@ impl Authenticator {
     }
 }
 
-/// The result of a login without effect. It has no caller, but names the user that the connection has by its certificate.
-fn identity_without_login(state: &StateMachine, caller: Caller) -> Identity {
+/// The reply to a login without effect. It has no caller, but names the user that the connection has by its certificate.
+fn reply_without_login(turn: &TurnContext, recipient: Recipient) -> Reply {
+    let user = certified_user(&turn.state, recipient.caller()).unwrap_or_default();
+    turn.cluster.reply(Ok(Outcome::LoggedIn(Arc::new(Identity { user, ..Identity::default() }))))
+}
+
+fn certified_user(state: &StateMachine, caller: Caller) -> Option<String> {
     let access = state.shared().served.access();
     let certified = access.rights_of(caller).and_then(|rights| access.identify_certificate(&rights.user));
-    let user = certified.filter(|identity| identity.caller == caller).map(|identity| identity.user);
-    Identity { user: user.unwrap_or_default(), ..Identity::default() }
+    certified.filter(|identity| identity.caller == caller).map(|identity| identity.user)
 }
 
 fn identify_signed(state: &StateMachine, token: &Secret, now_s: u64) -> Result<Identity, Error> {

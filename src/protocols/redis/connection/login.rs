@@ -5,6 +5,7 @@
 //! words.
 
 use bytes::Bytes;
+use raftkv_api::access::TOKEN_PREFIX;
 use raftkv_api::{Credentials, Outcome, Request};
 
 use super::multi::Multi;
@@ -18,7 +19,7 @@ const DEFAULT_USER: &str = "default";
 
 #[derive(Debug)]
 pub struct PendingLogin {
-    /// The error if authentication is off, and the user is unknown.
+    /// The error if the login has no effect.
     if_ignored: Option<RespValue>,
     then: AfterLogin,
 }
@@ -80,7 +81,10 @@ fn log_in(resp: &mut Resp, user: Option<&Bytes>, password: &Bytes, then: AfterLo
     };
     // Consensus takes an empty name for a logout, so it stands for the default user here.
     let user = user.filter(|user| !user.is_empty()).map_or(DEFAULT_USER.into(), |user| String::from_utf8_lossy(user));
-    let request = Request::Login(Box::new(Credentials::password(user, password)));
+    let mut credentials = Credentials::password(user, password);
+    // Redis always has the default user. A token stands for another user, whose home the client must not leave.
+    credentials.is_optional = credentials.user == DEFAULT_USER && !password.starts_with(TOKEN_PREFIX.as_bytes());
+    let request = Request::Login(Box::new(credentials));
     resp.ask(request, PendingCommand::Login(Box::new(PendingLogin { if_ignored, then })))
 }
 
