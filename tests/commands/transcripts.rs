@@ -96,6 +96,7 @@ transcripts! {
     certificates
     command_files
     configuration_faults
+    confinement
     configuration_formats
     diff_mistakes
     doubtful_input

@@ -1,5 +1,6 @@
 //! Users, roles and logins on the command line.
 
+mod confinement;
 mod leases;
 mod operating;
 mod own_rights;

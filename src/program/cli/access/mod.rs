@@ -4,10 +4,12 @@
 //! |---|---|
 //! | `user`, `role`, `quota`, `auth`, `redis` | the commands with these names |
 //! | `new_password` | reads and hashes a new password, so that it never leaves this process |
+//! | `confinement` | checks a new home, or a new prefix for Redis |
 //! | `own` | finds the command's own user |
 //! | `key_args` | the options that name the keys of a rule |
 
 pub(crate) mod auth;
+mod confinement;
 mod key_args;
 mod new_password;
 pub(crate) mod own;

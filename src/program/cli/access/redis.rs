@@ -9,11 +9,9 @@ use raftkv_json::bytes_json;
 use serde_json::json;
 
 use super::key_args::bytes_of;
-use super::user::ends_with_separator;
-use super::{another_answer, change, fail, query, show, word_text};
+use super::{another_answer, change, confinement, fail, query, show, word_text};
 use crate::Exit;
 use crate::arguments::client::{PrefixFlag, ServerArgs};
-use crate::output::print_error;
 
 /// Confines the clients of Redis to a prefix
 #[derive(Args, Debug)]
@@ -47,10 +45,8 @@ enum RedisCommand {
 
 pub fn run(RedisArgs { command: RedisCommand::Prefix { prefix, remove, server, .. } }: RedisArgs) -> Exit {
     if let Some(prefix) = prefix.as_ref().map(bytes_of).or(remove.then(Bytes::new)) {
-        if !ends_with_separator(&prefix) && !prefix.is_empty() {
-            print_error(
-                "warning: the prefix ends with no separator, so it includes each key that begins in the same way; end it with /",
-            );
+        if let Err(exit) = confinement::check(&server, &prefix) {
+            return exit;
         }
         return change(&server, AccessChange::SetRedisPrefix(prefix));
     }

@@ -15,8 +15,8 @@ use super::key_args::bytes_of;
 use super::new_password::NewPasswordArgs;
 use super::role::RoleList;
 use super::{
-    another_answer, change, done, fail, misused, name_of, names_text, own, query, query_by, random, refused, report_in,
-    send, show, word_text,
+    another_answer, change, confinement, done, fail, misused, name_of, names_text, own, query, query_by, random,
+    refused, report_in, send, show, word_text,
 };
 use crate::Exit;
 use crate::arguments::client::{ServerArgs, number_within};
@@ -102,7 +102,8 @@ struct AddArgs {
     /// no role]
     #[arg(long = "role", value_name = "ROLE", value_parser = name_of("role"))]
     roles: Vec<String>,
-    /// Confine the user to this prefix. The cluster adds the prefix to each key that the user names [default: no home]
+    /// Confine the user to this prefix, which ends with a separator such as /. The cluster adds the prefix to each key that
+    /// the user names [default: no home]
     #[arg(long, value_name = "PREFIX")]
     home: Option<OsString>,
     /// The most requests a second that each node takes from the user. 0 sets no limit
@@ -234,22 +235,14 @@ fn home_of(home: Option<&OsString>) -> Result<Option<Bytes>, String> {
     if home.is_some_and(|home| home.is_empty()) {
         return Err("--home is empty; name a prefix, such as shop/".to_string());
     }
-    let home = home.map(bytes_of);
-    if let Some(home) = home.as_ref().filter(|home| !ends_with_separator(home)) {
-        print_error(&format!(
-            "warning: the home {} ends with no separator, so it includes each home whose name begins in the same way; end it with /",
-            word_text(home)
-        ));
-    }
-    Ok(home)
-}
-
-pub(super) fn ends_with_separator(home: &[u8]) -> bool {
-    home.last().is_some_and(|last| last.is_ascii() && !last.is_ascii_alphanumeric())
+    Ok(home.map(bytes_of))
 }
 
 fn add(AddArgs { user, mut roles, home, rate, if_absent, password }: AddArgs) -> Result<Exit, String> {
     let home = home_of(home.as_ref())?.unwrap_or_default();
+    if let Err(exit) = confinement::check(&user.server, &home) {
+        return Ok(exit);
+    }
     if roles.is_empty() && !home.is_empty() {
         roles.push(HOME_ROLE.to_string());
     }
@@ -276,6 +269,11 @@ fn add(AddArgs { user, mut roles, home, rate, if_absent, password }: AddArgs) ->
 fn set(SetArgs { user, home, no_home, rate }: SetArgs) -> Result<Exit, String> {
     let OneUserArgs { name, server } = user;
     let home = home_of(home.as_ref())?.or(no_home.then(Bytes::new));
+    if let Some(home) = &home
+        && let Err(exit) = confinement::check(&server, home)
+    {
+        return Ok(exit);
+    }
     let sets_home = home.is_some();
     let home = home.map(|home| AccessChange::SetHome { user: name.clone(), home });
     let rate = rate.map(|requests_per_second| AccessChange::SetRate { user: name.clone(), requests_per_second });
@@ -304,7 +302,7 @@ fn add_token(TokenArgs { user, label }: TokenArgs) -> Exit {
     exit
 }
 
-fn users(server: &ServerArgs, wanted: AccessQuery) -> Result<Vec<UserInfo>, Error> {
+pub(super) fn users(server: &ServerArgs, wanted: AccessQuery) -> Result<Vec<UserInfo>, Error> {
     match query(server, wanted)? {
         AccessReport::Users(users) => Ok(users),
         _ => Err(another_answer()),
