@@ -3,6 +3,7 @@
 random, requests   seeded random requests and watches; bad input, expiry, a lost leader, Lock and Election
 etcdctl, grpcurl   the output of etcdctl; reflection
 users              users and permissions
+tokens             the end of an idle login token, with Go's client and with jetcd's requests
 alerts             Prometheus' alerts for no leader, frequent elections, a slow fsync and a full quota
 kubernetes         kube-apiserver, with TLS and without, while the leader dies and all nodes restart
 cut_off            kube-apiserver, kube-scheduler and streams, while a member has lost its peers

@@ -21,6 +21,7 @@
 //! | `lockout` | the changes that remove root's last way to log in |
 //! | `quotas` | the bounds and the use of prefixes |
 //! | `secrets` | hashes of passwords, and tokens |
+//! | `token_expiry` | the end of a signed login |
 //! | `logins` | the order and the pace in which a node checks passwords |
 //! | `rates` | the users' limits on requests |
 
@@ -42,6 +43,7 @@ pub mod secrets;
 mod state;
 #[cfg(test)]
 mod tests;
+pub mod token_expiry;
 
 pub use authorizer::{Authorizer, LeaseFacts, NoLeases};
 pub use denial::keys_text;

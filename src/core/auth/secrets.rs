@@ -8,12 +8,13 @@
 //! The state keeps only the BLAKE2b-256 of a program's token. Nobody can guess such a token, so it needs no slow hash.
 
 use std::fmt::Write;
-use std::time::Duration;
 
 use orion::hazardous::hash::blake2::blake2b::Hasher;
 use orion::hazardous::mac::blake2b::{Blake2b, SecretKey};
 use raftkv_api::access::limits::PASSWORD_BYTES_MAX;
 use raftkv_api::access::{Caller, Secret, TOKEN_PREFIX};
+
+use crate::token_expiry::{Claim, TokenLifetime};
 
 /// The cost of new hashes, as in etcd. One hash takes about 50 ms.
 pub const COST: u32 = 10;
@@ -105,8 +106,7 @@ pub fn keyed_hash(key: &Secret, parts: &[&[u8]]) -> [u8; 32] {
 /// The demands of one node on signed logins. They are no part of the replicated state.
 #[derive(Debug, Default)]
 pub struct TokenRules {
-    /// `None`: a token lasts as long as its credential.
-    pub lifetime: Option<Duration>,
+    pub lifetime: TokenLifetime,
     /// A signature needs this key beside the cluster's.
     pub key: Option<Secret>,
 }
@@ -118,17 +118,6 @@ impl TokenRules {
             None => of_cluster.clone(),
         }
     }
-
-    /// The expiry of a new token in Unix seconds, rounded up.
-    pub(crate) fn until_s(&self, now_unix_ms: u64) -> u64 {
-        let Some(lifetime) = self.lifetime else { return u64::MAX };
-        now_unix_ms.saturating_add(lifetime.as_millis().try_into().unwrap_or(u64::MAX)).div_ceil(1000)
-    }
-
-    /// A lifetime also expires the tokens that were signed without an expiry.
-    pub(crate) fn allows_expiry(&self, until_s: u64) -> bool {
-        self.lifetime.is_none() || until_s < u64::MAX
-    }
 }
 
 pub(crate) fn sign_login(key: &Secret, caller: Caller, until_s: u64) -> String {
@@ -136,15 +125,15 @@ pub(crate) fn sign_login(key: &Secret, caller: Caller, until_s: u64) -> String {
     hexadecimal(SIGNED_PREFIX, &[&claim[..], &keyed_hash(key, &[&claim])].concat())
 }
 
-/// The caller and the expiry that a signed token claims. This does not check the signature.
-pub fn unverified_claim(token: &[u8]) -> Option<(Caller, u64)> {
+/// Reads a signed token, but does not check its signature.
+pub fn unverified_claim(token: &[u8]) -> Option<Claim> {
     let digits = str::from_utf8(token).ok()?.strip_prefix(SIGNED_PREFIX)?;
     let number = |at: usize| u64::from_str_radix(digits.get(at..at + 16)?, 16).ok();
-    Some((Caller(number(0)?), number(16)?))
+    Some(Claim { caller: Caller(number(0)?), until_s: number(16)? })
 }
 
-pub(crate) fn read_signed(key: &Secret, token: &[u8]) -> Option<(Caller, u64)> {
-    let (caller, until_s) = unverified_claim(token)?;
-    orion::util::secure_cmp(sign_login(key, caller, until_s).as_bytes(), token).ok()?;
-    Some((caller, until_s))
+pub(crate) fn read_signed(key: &Secret, token: &[u8]) -> Option<Claim> {
+    let claim = unverified_claim(token)?;
+    orion::util::secure_cmp(sign_login(key, claim.caller, claim.until_s).as_bytes(), token).ok()?;
+    Some(claim)
 }

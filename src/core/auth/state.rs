@@ -11,6 +11,7 @@ use crate::items::Items;
 use crate::quotas::Quotas;
 use crate::rights::{Rights, RoleKeys};
 use crate::secrets::{self, TokenRules};
+use crate::token_expiry::Claim;
 
 static OF_NODE: LazyLock<Rights> = LazyLock::new(|| Rights::unlimited("(node)", Some(Privilege::Node)));
 static OF_RESCUE: LazyLock<Rights> = LazyLock::new(|| Rights::unlimited("(rescue)", None));
@@ -183,20 +184,16 @@ impl Access {
         Some((user.by_password, user.password.clone()?))
     }
 
-    /// Signs a token for etcd's clients or the live page. By default, each node accepts the token until the credential ends.
-    ///
-    /// etcd renews a token at each use, so many clients never log in again. A node doesn't see the uses at other nodes, so it can't
-    /// expire an idle token either.
-    pub fn sign_login(&self, caller: Caller, rules: &TokenRules, now_unix_ms: u64) -> Option<String> {
-        Some(secrets::sign_login(&rules.signing_key(self.signing_key.as_ref()?), caller, rules.until_s(now_unix_ms)))
+    /// Signs a token for etcd's clients or the live page. Each node accepts the token. `level` is the cluster's feature level.
+    pub fn sign_login(&self, caller: Caller, rules: &TokenRules, now_unix_ms: u64, level: u32) -> Option<String> {
+        let key = rules.signing_key(self.signing_key.as_ref()?);
+        Some(secrets::sign_login(&key, caller, rules.lifetime.until_s(now_unix_ms, level)))
     }
 
-    /// The user of a token from [`Access::sign_login`], and the token's expiry in Unix seconds.
-    pub fn identify_signed(&self, token: &[u8], rules: &TokenRules) -> Option<(Identity, u64)> {
-        let key = rules.signing_key(self.signing_key.as_ref()?);
-        let (caller, until_s) =
-            secrets::read_signed(&key, token).filter(|(_, until_s)| rules.allows_expiry(*until_s))?;
-        Some((self.identity_of(caller)?, until_s))
+    /// The user of a token from [`Access::sign_login`]. The token may have [expired](crate::token_expiry), so check its claim.
+    pub fn identify_signed(&self, token: &[u8], rules: &TokenRules) -> Option<(Identity, Claim)> {
+        let claim = secrets::read_signed(&rules.signing_key(self.signing_key.as_ref()?), token)?;
+        Some((self.identity_of(claim.caller)?, claim))
     }
 
     pub(crate) fn rights_for(&self, name: &str, user: &StoredUser) -> Rights {

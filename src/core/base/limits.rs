@@ -162,6 +162,8 @@ pub const REDIS_ONLY_LEVEL: u32 = 22;
 pub const FINITE_SCANS_LEVEL: u32 = 22;
 /// The first level with conditions on numbers.
 pub const NUMBER_CONDITIONS_LEVEL: u32 = 22;
+/// The first level at which each member that runs as etcd gives its login tokens an expiry.
+pub const EXPIRING_TOKENS_LEVEL: u32 = 22;
 /// With a wrong clock, a restored cluster begins this many revisions after its backup. The old cluster has used some of them:
 /// with 100,000 writes a second, it uses this many in 115 days. No restored cluster begins below this revision.
 pub const RESTORE_REVISION_GAP: u64 = 1_000_000_000_000;

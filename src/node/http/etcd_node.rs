@@ -11,9 +11,10 @@ use std::time::Duration;
 
 use raftkv_api::access::{AccessMode, Caller, Identity, Secret};
 use raftkv_api::{CapacityLimit, Error, Request};
+use raftkv_auth::token_expiry::{Claim, TokenState};
 use raftkv_base::{Members, Moment, NodeId, Revision};
 use raftkv_etcd::messages::etcdserverpb::ResponseHeader;
-use raftkv_etcd::{CallAttempt, CallHost, ReadNeeds, ReplyResult};
+use raftkv_etcd::{CallAttempt, CallHost, ReadNeeds, ReplyResult, TokenUser};
 use raftkv_http2::StreamId;
 use raftkv_interthread::call_limits::CallLimits;
 use raftkv_interthread::counters::WatchCounters;
@@ -50,8 +51,10 @@ pub struct KnownUsers {
 struct KnownToken {
     token: Secret,
     identity: Arc<Identity>,
-    /// The token expires at this Unix time.
-    until_s: u64,
+    /// `None` for the permanent token of a program.
+    claim: Option<Claim>,
+    /// The token is live during this Unix second. So a connection takes the lock of the renewals only once a second.
+    live_s: Option<u64>,
 }
 
 impl<'a, 'v> EtcdNode<'a, 'v> {
@@ -75,10 +78,12 @@ impl<'a, 'v> EtcdNode<'a, 'v> {
     /// Verifies a token. It is either a signed token from a login, which expires, or the permanent token of a program.
     fn look_up(&self, token: &Secret) -> Option<KnownToken> {
         let access = Some(self.context.shared().served.access()).filter(|access| !access.ignores_logins())?;
-        let of_program = || Some((access.identify_token(token.expose())?, u64::MAX));
-        let rules = self.context.shared().served.token_rules();
-        let (identity, until_s) = access.identify_signed(token.expose(), rules).or_else(of_program)?;
-        Some(KnownToken { token: token.clone(), identity: Arc::new(identity), until_s })
+        let (identity, claim) = match access.identify_signed(token.expose(), self.context.shared().served.token_rules())
+        {
+            Some((identity, claim)) => (identity, Some(claim)),
+            None => (access.identify_token(token.expose())?, None),
+        };
+        Some(KnownToken { token: token.clone(), identity: Arc::new(identity), claim, live_s: None })
     }
 }
 
@@ -283,14 +288,24 @@ impl CallHost for EtcdNode<'_, '_> {
         self.access_changes() == 0 || self.context.shared().served.access().ignores_logins()
     }
 
-    fn user_of_token(&mut self, token: &Secret) -> Option<Arc<Identity>> {
+    fn user_of_token(&mut self, token: &Secret) -> TokenUser {
         self.forget_outdated_users();
         if !self.known_users.of_last_token.as_ref().is_some_and(|last| is_same_token(&last.token, token)) {
             self.context.has_seen_secret = true;
             self.known_users.of_last_token = self.look_up(token);
         }
-        let known = self.known_users.of_last_token.as_ref()?;
-        (self.unix_ms() / 1000 < known.until_s).then(|| Arc::clone(&known.identity))
+        let now_s = self.unix_ms() / 1000;
+        let Some(known) = &mut self.known_users.of_last_token else { return TokenUser::Unknown };
+        if let Some(claim) = known.claim.filter(|_| known.live_s != Some(now_s)) {
+            let served = &self.context.shared().served;
+            let (lifetime, level) = (served.token_rules().lifetime, served.level_at_most());
+            match self.site.token_renewals.lock().on_use(claim, lifetime, now_s, level) {
+                TokenState::Live => known.live_s = Some(now_s),
+                TokenState::Idle => return TokenUser::Idle(Arc::clone(&known.identity)),
+                TokenState::Expired => return TokenUser::Unknown,
+            }
+        }
+        TokenUser::Live(Arc::clone(&known.identity))
     }
 
     fn certified_user(&mut self) -> Option<Arc<Identity>> {
@@ -308,7 +323,7 @@ impl CallHost for EtcdNode<'_, '_> {
 
     fn sign_login(&self, caller: Caller) -> Option<String> {
         let served = &self.context.shared().served;
-        served.access().sign_login(caller, served.token_rules(), self.unix_ms())
+        served.access().sign_login(caller, served.token_rules(), self.unix_ms(), served.level_at_most())
     }
 
     fn enforce(&self, caller: Caller, needs: &ReadNeeds) -> Result<(), Error> {

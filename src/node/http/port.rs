@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use raftkv_auth::token_expiry::TokenRenewals;
 use raftkv_base::Moment;
 use raftkv_etcd::ReturningCalls;
 use raftkv_interthread::SharedState;
@@ -90,6 +91,7 @@ pub struct Site {
     pub known_revision: Arc<AtomicU64>,
     /// See [`raftkv_etcd::CallHost::is_returning`].
     pub returning_calls: Arc<Mutex<ReturningCalls>>,
+    pub token_renewals: Arc<Mutex<TokenRenewals>>,
     pub logged_refusals: Arc<LoggedRefusals>,
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use raftkv_api::access::Caller;
 use raftkv_api::{Credentials, Error, ErrorCode};
 use raftkv_auth::secrets::{SIGNED_PREFIX, TokenRules, unverified_claim};
+use raftkv_auth::token_expiry::TokenLifetime;
 use raftkv_base::whole_ms;
 use serde_json::json;
 
@@ -41,9 +42,10 @@ pub fn issue(request: &HttpRequest) -> Handled {
             );
         }
         let TokenRules { lifetime, key } = served.token_rules();
-        let lifetime = lifetime.unwrap_or(LIFETIME_MAX).min(LIFETIME_MAX);
-        let rules = TokenRules { lifetime: Some(lifetime), key: key.clone() };
-        let Some(token) = served.access().sign_login(identity.caller, &rules, now_unix_ms()) else {
+        let lifetime = lifetime.configured().unwrap_or(LIFETIME_MAX).min(LIFETIME_MAX);
+        let rules = TokenRules { lifetime: TokenLifetime::Fixed(lifetime), key: key.clone() };
+        let Some(token) = served.access().sign_login(identity.caller, &rules, now_unix_ms(), served.level_at_most())
+        else {
             return Err(
                 Error::new(ErrorCode::Busy, "the cluster has no key for tokens yet; try again in a moment").into()
             );
@@ -69,7 +71,7 @@ pub fn mark_if_signed(credentials: &mut Credentials) -> Option<u64> {
         return None;
     }
     credentials.signed_received_s = Some(now_unix_ms() / 1000);
-    unverified_claim(credentials.secret.expose()).map(|(_, until_s)| until_s)
+    unverified_claim(credentials.secret.expose()).map(|claim| claim.until_s)
 }
 
 #[cold]

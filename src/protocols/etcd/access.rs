@@ -5,8 +5,10 @@
 //! catches up before it refuses a token. If the local rules refuse a read, the call asks consensus, which makes the
 //! final decision.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
-use raftkv_api::access::{Need, Needs, Permission, Privilege, Right, TOKEN_STEM};
+use raftkv_api::access::{Identity, Need, Needs, Permission, Privilege, Right, Secret, TOKEN_STEM};
 use raftkv_api::{ErrorCode, Instruction, KeyRange, Request};
 use raftkv_base::Revision;
 
@@ -14,6 +16,7 @@ use crate::host::CallHost;
 use crate::state::request_confirmation;
 use crate::status::{CallError, Code};
 use crate::step::{CallIo, Context, Continuation, StepResult, ask, run_routine};
+use crate::watch;
 
 /// The rights that one read of the node's own state needs. The handler must read only the data that it names here.
 #[derive(Clone, Debug)]
@@ -43,36 +46,72 @@ impl Needs for ReadNeeds {
     }
 }
 
+/// The user that a token names.
+#[derive(Debug)]
+pub enum TokenUser {
+    Live(Arc<Identity>),
+    /// The token has ended only because this node has not seen it for too long.
+    Idle(Arc<Identity>),
+    /// The token is wrong or has ended otherwise, or the node ignores logins.
+    Unknown,
+}
+
+/// The kinds of calls that treat an ended token differently.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TokenUse {
+    /// The call fails with "invalid auth token".
+    Call,
+    /// The stream refuses each watch. jetcd logs in again after such a refusal, but gives the watch up if the stream fails.
+    Watch,
+    /// An idle token still keeps its user's leases alive, as in etcd 3.5.16. jetcd never logs in again for this stream, so it would
+    /// lose its leases when it moves to another node.
+    KeepAlive,
+}
+
 /// Sets the call's user, and calls `then`. The user comes from the call's token, or else from the connection's
 /// certificate.
-pub(crate) fn identify(cx: &mut Context<'_>, then: impl Continuation<()>) -> StepResult {
+pub(crate) fn identify(token_use: TokenUse, cx: &mut Context<'_>, then: impl Continuation<()>) -> StepResult {
     let Some(token) = cx.call.token.take() else { return identify_by_certificate(cx, then) };
-    cx.call.identity = cx.node.user_of_token(&token);
+    cx.call.identity = user_of(&token, token_use, cx);
     if cx.call.identity.is_some() {
         return then((), cx);
     }
     let is_from_raftkv = token.expose().starts_with(TOKEN_STEM.as_bytes());
     if !is_from_raftkv {
-        return on_unknown_token(cx, then);
+        return on_unknown_token(token_use, cx, then);
     }
     // Another node may have signed the token for a new user that this node does not know yet. Catch up, and look again.
     request_confirmation(move |answer, cx| {
-        cx.call.identity = cx.node.user_of_token(&token);
+        cx.call.identity = user_of(&token, token_use, cx);
         if cx.call.identity.is_some() {
             return then((), cx);
         }
         cx.node.check_users_confirmed(answer)?;
-        on_unknown_token(cx, then)
+        on_unknown_token(token_use, cx, then)
     })
 }
 
+fn user_of(token: &Secret, token_use: TokenUse, cx: &mut Context<'_>) -> Option<Arc<Identity>> {
+    match cx.node.user_of_token(token) {
+        TokenUser::Live(identity) => Some(identity),
+        TokenUser::Idle(identity) if token_use == TokenUse::KeepAlive => Some(identity),
+        TokenUser::Idle(_) | TokenUser::Unknown => None,
+    }
+}
+
 /// Handles a token that names no user. If this cluster ignores logins, the call continues without the token. Otherwise
-/// the call fails.
-fn on_unknown_token(cx: &mut Context<'_>, then: impl Continuation<()>) -> StepResult {
+/// the call is refused.
+fn on_unknown_token(token_use: TokenUse, cx: &mut Context<'_>, then: impl Continuation<()>) -> StepResult {
     if cx.node.ignores_logins() {
         return identify_by_certificate(cx, then);
     }
-    Err(CallError::from_code(ErrorCode::LoginRequired, "the token is wrong, or has ended; log in again").about_token())
+    let refusal =
+        CallError::from_code(ErrorCode::LoginRequired, "the token is wrong, or has ended; log in again").about_token();
+    // A client of the gateway gets HTTP's status 401, and no stream that would stay open in vain.
+    if token_use == TokenUse::Watch && !cx.is_gateway() {
+        return watch::refuse_each(refusal.as_cancel_reason(), cx);
+    }
+    Err(refusal)
 }
 
 fn identify_by_certificate(cx: &mut Context<'_>, then: impl Continuation<()>) -> StepResult {

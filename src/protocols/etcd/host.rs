@@ -20,7 +20,7 @@ use raftkv_interthread::quota::SharedQuota;
 use raftkv_interthread::watch_index::WatchIndex;
 use raftkv_kv::View;
 
-use crate::access::ReadNeeds;
+use crate::access::{ReadNeeds, TokenUser};
 use crate::messages::etcdserverpb::ResponseHeader;
 use crate::returning_calls::CallAttempt;
 #[cfg(doc)]
@@ -164,8 +164,8 @@ pub trait CallHost {
     /// Whether a login makes no difference, because authentication is off and no user has a home (a private key
     /// prefix).
     fn ignores_logins(&self) -> bool;
-    /// Returns `None` if the token is unknown or has expired, or if the node ignores logins.
-    fn user_of_token(&mut self, token: &Secret) -> Option<Arc<Identity>>;
+    /// Counts as a use of the token, which renews it.
+    fn user_of_token(&mut self, token: &Secret) -> TokenUser;
     /// The user that the connection's certificate names.
     fn certified_user(&mut self) -> Option<Arc<Identity>>;
     /// Takes the `reply` to a linearizable read. Succeeds if this node's users and roles are up to date. They must

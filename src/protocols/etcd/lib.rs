@@ -73,7 +73,7 @@ mod txn;
 mod wait_policy;
 mod watch;
 
-pub use access::ReadNeeds;
+pub use access::{ReadNeeds, TokenUser};
 pub use call::{Call, CallOptions, CallProgress, ClientLibrary, Dialect};
 pub use encoding::PREFIX_BYTES;
 pub use host::CallHost;

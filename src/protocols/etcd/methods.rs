@@ -7,7 +7,7 @@
 //! | step | function | skipped if |
 //! |---|---|---|
 //! | 1. find the call's user | [`identify`] | the row says `Open`, or there is neither a token nor any user |
-//! | 2. demand a login | [`require_login`] | step 1 is skipped, or the row does not say `Login` |
+//! | 2. demand a login | [`require_login`] | step 1 is skipped, or the row says neither `Login` nor `WatchLogin` |
 //! | 3. check the row's precondition | [`prepare_store`] | |
 //! | 4. run the handler | the row's `handler` | |
 
@@ -17,7 +17,7 @@ use raftkv_api::{Action, Condition, ErrorCode, Instruction, Outcome, Transaction
 use raftkv_base::Revision;
 use raftkv_base::limits::VALUE_BYTES_MAX;
 
-use crate::access::{identify, require_login};
+use crate::access::{TokenUse, identify, require_login};
 use crate::redirection::accepts_redirection;
 use crate::returning_calls::Fingerprint;
 use crate::status::{CallError, Code};
@@ -84,6 +84,10 @@ enum LoginCheck {
     /// The call finds its user, and demands a login before the handler runs. Some handlers may respond without any
     /// request or read. Without this check, the node would never verify their login.
     Login,
+    /// Like `Login`, with [`TokenUse::Watch`].
+    WatchLogin,
+    /// Like `Handler`, with [`TokenUse::KeepAlive`].
+    KeepAlive,
 }
 
 /// The first step of a method's own work.
@@ -121,9 +125,9 @@ const METHODS: &[MethodRow] = {
         row("/etcdserverpb.KV/DeleteRange", &["kv/deleterange"], Unary, Store, Handler, txn::delete_range),
         row("/etcdserverpb.KV/RangeStream", &[], Download, Store, Handler, range::range_stream),
         row("/etcdserverpb.KV/Compact", &["kv/compaction"], Unary, Store, Handler, compaction::compact),
-        row("/etcdserverpb.Watch/Watch", &["watch"], Watch, Store, Login, watch::watch),
+        row("/etcdserverpb.Watch/Watch", &["watch"], Watch, Store, WatchLogin, watch::watch),
         row("/etcdserverpb.Lease/LeaseGrant", &["lease/grant"], Unary, Store, Handler, lease::grant),
-        row("/etcdserverpb.Lease/LeaseKeepAlive", &["lease/keepalive"], Dialogue, Store, Handler, lease::keep_alive),
+        row("/etcdserverpb.Lease/LeaseKeepAlive", &["lease/keepalive"], Dialogue, Store, KeepAlive, lease::keep_alive),
         row("/etcdserverpb.Lease/LeaseRevoke", &["lease/revoke", "kv/lease/revoke"], Unary, Store, Handler, lease::revoke),
         row("/etcdserverpb.Lease/LeaseTimeToLive", &["lease/timetolive", "kv/lease/timetolive"], Unary, Store, Handler, lease::time_to_live),
         row("/etcdserverpb.Lease/LeaseLeases", &["lease/leases", "kv/lease/leases"], Unary, Store, Handler, lease::list),
@@ -272,8 +276,10 @@ pub(crate) fn begin(method: Method, cx: &mut Context<'_>) -> StepResult {
     match row.login_check {
         LoginCheck::Open => prepare((), cx),
         _ if cx.call.token.is_none() && !cx.has_users() => prepare((), cx),
-        LoginCheck::Handler => identify(cx, prepare),
-        LoginCheck::Login => identify(cx, move |(), cx| require_login(cx, prepare)),
+        LoginCheck::Handler => identify(TokenUse::Call, cx, prepare),
+        LoginCheck::KeepAlive => identify(TokenUse::KeepAlive, cx, prepare),
+        LoginCheck::Login => identify(TokenUse::Call, cx, move |(), cx| require_login(cx, prepare)),
+        LoginCheck::WatchLogin => identify(TokenUse::Watch, cx, move |(), cx| require_login(cx, prepare)),
     }
 }
 

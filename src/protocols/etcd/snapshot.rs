@@ -18,7 +18,7 @@
 
 use raftkv_api::{Error, ErrorCode, ImageChunk, Outcome, Request};
 
-use crate::access::identify;
+use crate::access::{TokenUse, identify};
 use crate::maintenance::ETCD_VERSION;
 use crate::messages::etcdserverpb::SnapshotResponse;
 use crate::methods::{Precondition, prepare_store};
@@ -44,7 +44,7 @@ pub(crate) fn snapshot(cx: &mut Context<'_>) -> StepResult {
         return save_confirmed(cx);
     }
     request_confirmation(|answer, cx| match answer {
-        Err(error) if lacks_quorum(&error) => identify(cx, |(), _| save(ImageFreshness::Stale)),
+        Err(error) if lacks_quorum(&error) => identify(TokenUse::Call, cx, |(), _| save(ImageFreshness::Stale)),
         _ => save_confirmed(cx),
     })
 }
@@ -66,7 +66,7 @@ pub(crate) fn refusal(why: &str) -> CallError {
 }
 
 fn save_confirmed(cx: &mut Context<'_>) -> StepResult {
-    identify(cx, |(), cx| prepare_store(Precondition::Store, |_| save(ImageFreshness::Confirmed), cx))
+    identify(TokenUse::Call, cx, |(), cx| prepare_store(Precondition::Store, |_| save(ImageFreshness::Confirmed), cx))
 }
 
 fn save(freshness: ImageFreshness) -> StepResult {

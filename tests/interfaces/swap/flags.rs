@@ -3,7 +3,9 @@
 use std::fs;
 use std::os::unix::net::UnixDatagram;
 use std::process::Command;
+use std::time::{SystemTime, UNIX_EPOCH};
 
+use raftkv_auth::secrets::unverified_claim;
 use serde_json::{Value, json};
 
 use super::{Member, READY, members, start_all};
@@ -181,18 +183,37 @@ fn the_help_has_each_flag_of_the_installed_etcd() {
     }
 }
 
+/// Returns the header with a token of root.
+fn log_in(member: &Member) -> String {
+    let answer = gateway(member).succeed(r#"auth/authenticate {"name": "root", "password": "test"}"#);
+    format!("Authorization: {}\r\n", answer["token"].as_str().unwrap())
+}
+
+fn enable_authentication(member: &Member) {
+    gateway(member).succeed(r#"auth/user/add {"name": "root", "password": "test"}"#);
+    gateway(member).succeed(r#"auth/user/grant {"user": "root", "role": "root"}"#);
+    gateway(member).succeed("auth/enable {}");
+}
+
+#[test]
+fn by_default_a_token_begins_with_five_minutes() {
+    let now_s = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
+    let mut member = Member::new("a");
+    member.start();
+    enable_authentication(&member);
+    let before_s = now_s();
+    let header = log_in(&member);
+    let until_s = unverified_claim(header.split_whitespace().last().unwrap().as_bytes()).unwrap().until_s;
+    assert!((before_s + 300..=now_s() + 302).contains(&until_s), "{until_s}");
+    assert_eq!(gateway(&member).code_of(PUT, &header), 0);
+}
+
 #[test]
 fn a_token_ends_with_its_key_or_its_lifetime() {
-    let log_in = |member: &Member| {
-        let answer = gateway(member).succeed(r#"auth/authenticate {"name": "root", "password": "test"}"#);
-        format!("Authorization: {}\r\n", answer["token"].as_str().unwrap())
-    };
     let mut member = Member::new("a");
     fs::write(member.dir().join("key"), "one").unwrap();
     member.flag("--auth-token=jwt,priv-key=key,sign-method=HS256,ttl=1h").start();
-    gateway(&member).succeed(r#"auth/user/add {"name": "root", "password": "test"}"#);
-    gateway(&member).succeed(r#"auth/user/grant {"user": "root", "role": "root"}"#);
-    gateway(&member).succeed("auth/enable {}");
+    enable_authentication(&member);
     let token = log_in(&member);
     assert_eq!(gateway(&member).code_of(PUT, &token), 0);
 

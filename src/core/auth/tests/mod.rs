@@ -7,6 +7,7 @@ mod logins;
 mod rates;
 mod requests;
 mod secrets;
+mod token_expiry;
 
 use bytes::Bytes;
 use raftkv_api::access::AccessChange::*;

@@ -2,8 +2,9 @@
 
 use super::*;
 use crate::secrets::*;
+use crate::token_expiry::TokenLifetime;
 
-const USUAL: &TokenRules = &TokenRules { lifetime: None, key: None };
+const USUAL: &TokenRules = &TokenRules { lifetime: TokenLifetime::Unlimited, key: None };
 
 #[test]
 fn a_hash_fits_only_its_password() {
@@ -59,9 +60,10 @@ fn a_hash_of_another_kind_or_of_an_extreme_cost_is_not_usable() {
 fn a_signed_login_needs_its_key_each_of_its_digits_and_its_credential() {
     let with_key = |key| protected([add_user("ann", b"", &[]), SetSigningKey(Secret::new(key))]);
     let mut access = with_key("one");
-    let token = access.sign_login(caller_of(&access, "ann"), USUAL, 0).unwrap().into_bytes();
+    let token = access.sign_login(caller_of(&access, "ann"), USUAL, 0, 0).unwrap().into_bytes();
     apply(&mut access, [SetSigningKey(Secret::new("a second key has no effect"))]);
-    assert_eq!(access.identify_signed(&token, USUAL), Some((access.identify_certificate("ann").unwrap(), u64::MAX)));
+    let (identity, claim) = access.identify_signed(&token, USUAL).unwrap();
+    assert_eq!((identity, claim.until_s), (access.identify_certificate("ann").unwrap(), u64::MAX));
     assert_eq!(with_key("other").identify_signed(&token, USUAL), None);
     for at in 0..token.len() {
         let mut forged = token.clone();
@@ -81,21 +83,18 @@ fn a_token_of_an_older_node_keeps_its_expiry() {
     let key = Secret::new("key");
     let access = protected([add_user("ann", b"", &[]), SetSigningKey(key.clone())]);
     let token = crate::secrets::sign_login(&key, caller_of(&access, "ann"), 77);
-    assert_eq!(
-        access.identify_signed(token.as_bytes(), USUAL),
-        Some((access.identify_certificate("ann").unwrap(), 77))
-    );
+    assert_eq!(access.identify_signed(token.as_bytes(), USUAL).unwrap().1.until_s, 77);
 }
 
 #[test]
 fn the_rules_of_a_node_limit_the_lifetime_of_a_token_and_bind_it_to_a_key() {
     let access = protected([add_user("ann", b"", &[]), SetSigningKey(Secret::new("key"))]);
     let expiry = |signer: &TokenRules, reader: &TokenRules| {
-        let token = access.sign_login(caller_of(&access, "ann"), signer, 7_001).unwrap();
-        access.identify_signed(token.as_bytes(), reader).map(|(_, until_s)| until_s)
+        let token = access.sign_login(caller_of(&access, "ann"), signer, 7_001, 0).unwrap();
+        access.identify_signed(token.as_bytes(), reader).map(|(_, claim)| claim.until_s)
     };
-    let expiring = TokenRules { lifetime: Some(std::time::Duration::from_secs(60)), key: None };
-    assert_eq!([expiry(&expiring, &expiring), expiry(USUAL, &expiring)], [Some(68), None]);
+    let expiring = TokenRules { lifetime: TokenLifetime::Fixed(std::time::Duration::from_secs(60)), key: None };
+    assert_eq!(expiry(&expiring, &expiring), Some(68));
     let [one, other] = ["one", "other"].map(|key| TokenRules { key: Some(Secret::new(key)), ..expiring });
     assert_eq!([expiry(&one, &one), expiry(&other, &one), expiry(&expiring, &one)], [Some(68), None, None]);
 }

@@ -218,8 +218,9 @@ fn certified_user(state: &StateMachine, caller: Caller) -> Option<String> {
 
 fn identify_signed(state: &StateMachine, token: &Secret, now_s: u64) -> Result<Identity, Error> {
     let served = &state.shared().served;
-    match served.access().identify_signed(token.expose(), served.token_rules()) {
-        Some((identity, until_s)) if now_s < until_s => Ok(identity),
+    let rules = served.token_rules();
+    match served.access().identify_signed(token.expose(), rules) {
+        Some((identity, claim)) if rules.lifetime.admits(claim, now_s, served.level_at_most()) => Ok(identity),
         _ => Err(Error::new(ErrorCode::LoginFailed, "the token is wrong, or has ended; log in again")),
     }
 }

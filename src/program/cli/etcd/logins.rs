@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use raftkv_api::access::Secret;
 use raftkv_auth::secrets::{COST, TokenRules, keyed_hash};
+use raftkv_auth::token_expiry::{ETCD_LIFETIME, TokenLifetime};
 
 use super::flags::{Flags, values};
 
-const DEFAULT_LIFETIME: Duration = Duration::from_secs(300);
 const BCRYPT_COST_MAX: i64 = 31;
 const KEY_FILE_BYTES_MAX: u64 = 64 * 1024;
 const JWT_OPTIONS: [&str; 4] = ["priv-key", "pub-key", "sign-method", "ttl"];
@@ -51,18 +51,12 @@ pub fn token_rules(flags: &Flags) -> Result<TokenRules, String> {
 }
 
 fn simple(flags: &Flags) -> TokenRules {
-    if !flags.is_given("auth-token-ttl") {
-        return TokenRules::default();
-    }
     let lifetime = match flags.number("auth-token-ttl").unsigned_abs() {
-        0 => DEFAULT_LIFETIME,
-        seconds => Duration::from_secs(seconds),
+        _ if !flags.is_given("auth-token-ttl") => TokenLifetime::EtcdDefault,
+        0 => TokenLifetime::Idle(ETCD_LIFETIME),
+        seconds => TokenLifetime::Idle(Duration::from_secs(seconds)),
     };
-    log::warn!(
-        "--auth-token-ttl: a token ends {} s after its login. Unlike in etcd, its use does not renew it",
-        lifetime.as_secs()
-    );
-    TokenRules { lifetime: Some(lifetime), key: None }
+    TokenRules { lifetime, key: None }
 }
 
 /// The tokens keep raftkv's form, and get the properties of etcd's: they expire, and a new private key ends them.
@@ -78,13 +72,13 @@ fn jwt(options: &[&str]) -> Result<TokenRules, String> {
     }
     given.retain(|_, value| !value.is_empty());
     let path = given.get("priv-key").ok_or("jwt needs priv-key, because raftkv accepts no tokens of other issuers")?;
-    let lifetime = given.get("ttl").map_or(Ok(DEFAULT_LIFETIME), |ttl| values::duration(ttl))?;
+    let lifetime = given.get("ttl").map_or(Ok(ETCD_LIFETIME), |ttl| values::duration(ttl))?;
     let key = read_key(path).map_err(|why| format!("the file in priv-key can't be used: {why}"))?;
     log::warn!(
         "--auth-token: tokens end after {lifetime:?}, or when priv-key changes. They are no JWTs: raftkv signs them with \
          BLAKE2b in place of sign-method and pub-key, and accepts no tokens of other issuers"
     );
-    Ok(TokenRules { lifetime: Some(lifetime), key: Some(key) })
+    Ok(TokenRules { lifetime: TokenLifetime::Fixed(lifetime), key: Some(key) })
 }
 
 /// The copies of a PEM file on several members may differ in their line ends.
@@ -104,18 +98,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tokens_expire_only_if_a_flag_asks_for_it() {
-        for (line, seconds) in [
-            ("--auth-token simple", None),
-            ("--auth-token simple,ttl=1s", None),
-            ("--auth-token jwt,priv-key=Cargo.toml,pub-key=,ttl=,tll=1s", Some(300)),
-            ("--auth-token-ttl 60", Some(60)),
-            ("--auth-token-ttl 0", Some(300)),
-            ("--auth-token jwt,priv-key=Cargo.toml,sign-method=HS256", Some(300)),
-            ("--auth-token jwt,priv-key=Cargo.toml,sign-method=HS256,ttl=10m", Some(600)),
+    fn a_simple_token_ends_when_idle_and_a_jwt_after_its_login() {
+        use TokenLifetime::*;
+        let seconds = Duration::from_secs;
+        for (line, lifetime) in [
+            ("--auth-token simple", EtcdDefault),
+            ("--auth-token simple,ttl=1s", EtcdDefault),
+            ("--auth-token jwt,priv-key=Cargo.toml,pub-key=,ttl=,tll=1s", Fixed(seconds(300))),
+            ("--auth-token-ttl 60", Idle(seconds(60))),
+            ("--auth-token-ttl 0", Idle(seconds(300))),
+            ("--auth-token jwt,priv-key=Cargo.toml,sign-method=HS256", Fixed(seconds(300))),
+            ("--auth-token jwt,priv-key=Cargo.toml,sign-method=HS256,ttl=10m", Fixed(seconds(600))),
         ] {
             let rules = token_rules(&Flags::from_line(line)).unwrap();
-            assert_eq!(rules.lifetime, seconds.map(Duration::from_secs), "{line}");
+            assert_eq!(rules.lifetime, lifetime, "{line}");
             assert_eq!(rules.key.is_some(), line.contains("jwt"));
         }
     }

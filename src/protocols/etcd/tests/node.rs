@@ -21,7 +21,7 @@ use raftkv_kv::{CommandResult, Store, View};
 use crate::messages::etcdserverpb::ResponseHeader;
 use crate::{
     Call, CallAttempt, CallError, CallHost, CallOptions, CallProgress, ClientLibrary, Dialect, Method, ReadNeeds,
-    ReturningCalls,
+    ReturningCalls, TokenUser,
 };
 
 /// A call that is still ready after this many runs spins.
@@ -412,8 +412,8 @@ impl CallHost for Follower {
         true
     }
 
-    fn user_of_token(&mut self, _: &Secret) -> Option<Arc<Identity>> {
-        None
+    fn user_of_token(&mut self, _: &Secret) -> TokenUser {
+        TokenUser::Unknown
     }
 
     fn certified_user(&mut self) -> Option<Arc<Identity>> {

@@ -147,6 +147,19 @@ fn refuse(cancel_reason: String, revision: Revision, cx: &mut Context<'_>) {
     cx.send(&WatchResponse { created: true, canceled: true, cancel_reason, ..response_to(NO_WATCH, revision, cx) });
 }
 
+/// Serves a stream whose token is invalid. As in etcd, the stream refuses each new watch, and stays open until the client
+/// leaves. jetcd would take the end of the stream for the end of its watch.
+pub(crate) fn refuse_each(cancel_reason: String, cx: &mut Context<'_>) -> StepResult {
+    let Some(WatchRequest { request_union }) = cx.next_message()? else {
+        let until = if cx.call.has_input_ended { WakeOn::Sweep } else { WakeOn::Input };
+        return wait(until, |cx| refuse_each(cancel_reason, cx));
+    };
+    if let Some(RequestUnion::CreateRequest(_)) = request_union {
+        refuse(cancel_reason.clone(), cx.local_revision(), cx);
+    }
+    wait(WakeOn::NextTurn, |cx| refuse_each(cancel_reason, cx))
+}
+
 impl Drop for WatchStream {
     fn drop(&mut self) {
         self.index.lock().release_bytes(self.set.bytes());

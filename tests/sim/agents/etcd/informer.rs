@@ -13,7 +13,7 @@ use raftkv_etcd::messages::etcdserverpb::{
 use raftkv_etcd::messages::mvccpb::event::EventType;
 use raftkv_interthread::status::NodeCondition;
 
-use super::calls::{REFUSAL, decode};
+use super::calls::{INVALID_TOKEN, REFUSAL, decode};
 use super::channel::CallMetadata;
 use super::prelude::*;
 use super::semantics::{Pairs, pairs_at, select};
@@ -280,6 +280,14 @@ impl Informer {
         let pairs = response.events.iter_mut().flat_map(|event| event.kv.iter_mut().chain(&mut event.prev_kv));
         session.user.complete(pairs);
         session.note(world, Kind::Answer, &response);
+        // The stream would refuse each further watch too.
+        if response.created && response.cancel_reason.ends_with(INVALID_TOKEN.1) {
+            let opened = stream.opened;
+            session.channel.grpc().cancel(id);
+            session.channel.flush(world);
+            self.on_stream_lost();
+            return opened.on_denied(&world.checks, &Instruction::nothing().into());
+        }
         let has_new_trouble = troubled_at >= stream.opened.at && Some(troubled_at) > stream.disturbed_at;
         if has_new_trouble || session.longest_wait(world.now) > ETCD_PROBE_MAX {
             stream.checker.on_disturbance();

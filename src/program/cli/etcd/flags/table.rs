@@ -157,7 +157,7 @@ pub const SECURITY: &[Flag] = &[
     flag("host-whitelist", Hosts, "*", Applied("the hosts that a URL without TLS accepts; without the flag, etcd's paths take any host from a request without Origin")),
     flag("enable-grpc-gateway", Switch, "true", Applied("serves the JSON gateway, and raftkv's page and `/v1/`")),
     flag("auth-token", Text, "simple", Applied("`simple`, or `jwt` with `priv-key`: tokens then end after `ttl` and with that key, but are not JWTs. An empty value stops the start")),
-    flag("auth-token-ttl", Unsigned, "300", Applied("if given, a `simple` token ends this many seconds after its login")),
+    flag("auth-token-ttl", Unsigned, "300", Applied("a `simple` token ends this many seconds after its last use at this member")),
     flag("bcrypt-cost", Unsigned, "10", Applied("the minimum cost of new hashes. raftkv uses 10, so a cost from 11 to 31 stops the start")),
     flag("discovery-insecure-transport", Switch, "true", RefusedWithoutData(NO_DISCOVERY)),
     flag("discovery-insecure-skip-tls-verify", Switch, "false", RefusedWithoutData(NO_DISCOVERY)),

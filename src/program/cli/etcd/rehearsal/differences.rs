@@ -11,7 +11,7 @@ use crate::etcd::flags::Flags;
 pub fn list(flags: &Flags, setup: &Setup, data: &Rehearsal) -> Vec<String> {
     let mut differences = of_data(data);
     if data.requirements.has_authentication {
-        differences.extend(of_authentication(flags, setup, data));
+        differences.extend(of_authentication(setup, data));
     }
     differences.extend(of_flags(flags, setup));
     differences
@@ -32,15 +32,12 @@ fn of_data(data: &Rehearsal) -> Vec<String> {
     differences
 }
 
-fn of_authentication(flags: &Flags, setup: &Setup, data: &Rehearsal) -> Vec<String> {
+fn of_authentication(setup: &Setup, data: &Rehearsal) -> Vec<String> {
     let mut differences = vec![
         "clients log in again, and permissions are stricter: member list needs a login, compaction needs the role compact, \
          and a lease belongs to its owner (raftkv manual etcd)"
             .to_string(),
     ];
-    if flags.text("auth-token").starts_with("simple") && !flags.is_given("auth-token-ttl") {
-        differences.push("a login token does not expire; --auth-token-ttl limits its validity".to_string());
-    }
     let unverified = setup.more.split_tls.as_ref().filter(|tls| !tls.certifies_peers());
     let is_remote = data.requirements.own_urls.iter().any(|url| !raftkv_base::address::is_loopback(&url.address));
     if is_remote && unverified.is_some_and(|tls| tls.unverified_peers != UnverifiedPeers::Trusted) {

@@ -32,6 +32,21 @@ fn a_token_holds_at_each_node_until_the_password_changes() {
 }
 
 #[test]
+fn a_stream_with_an_invalid_token_refuses_each_watch() {
+    let guarded = Guarded::start(1, AccessMode::On);
+    let mut client = guarded.anonymous(1);
+    client.token = Some("token-of-etcd.7".to_string());
+    let request = create(watch_of(range_of("a")));
+    let stream = client.open(WATCH);
+    for _ in 0..2 {
+        client.send(stream, &request);
+        let answer: WatchResponse = client.receive(stream);
+        let reason = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token";
+        assert_eq!((answer.created, answer.canceled, &answer.cancel_reason[..]), (true, true, reason));
+    }
+}
+
+#[test]
 fn the_gateway_takes_the_token_of_a_program_until_its_removal() {
     let mut guarded = Guarded::start(1, AccessMode::On);
     let (token, user, label) = (new_token([1; 32]), "root".to_string(), "script".to_string());
