@@ -98,8 +98,10 @@ groups:
           summary: "{{ $labels.instance }} has found damage on its disk since its start"
           description: The node repairs it from its peers. Check the disk.
       - alert: RaftkvCertificateExpires
-        # A certificate may last only a few days. The node then reports a problem in the last quarter of that time.
-        expr: raftkv_certificate_expiry_timestamp_seconds - time() < 7 * 86400 and raftkv_problems > 0
+        # A certificate may last only a few days. The node then reports a problem in the last tenth of that time.
+        expr: >-
+          raftkv_certificate_expiry_timestamp_seconds - time() < 7 * 86400
+          and ignoring (code, severity) raftkv_problems_by_code{code="certificate_expires"} > 0
         for: 1m
         labels: { severity: critical }
         annotations:

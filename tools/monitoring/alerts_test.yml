@@ -87,3 +87,20 @@ tests:
             exp_annotations:
               summary: Prometheus finds no node of raftkv
               description: Check whether the pods can be scheduled and started. See raftkv manual helm.
+  - interval: 5m
+    input_series:
+      # Both certificates last one more day. Only the second node has missed its renewal.
+      - { series: 'raftkv_certificate_expiry_timestamp_seconds{job="raftkv", instance="one"}', values: 86400x6 }
+      - { series: 'raftkv_problems{job="raftkv", instance="one"}', values: 1x6 }
+      - { series: 'raftkv_problems_by_code{job="raftkv", instance="one", code="lagging", severity="warning"}', values: 1x6 }
+      - { series: 'raftkv_certificate_expiry_timestamp_seconds{job="raftkv", instance="two"}', values: 86400x6 }
+      - { series: 'raftkv_problems{job="raftkv", instance="two"}', values: 1x6 }
+      - { series: 'raftkv_problems_by_code{job="raftkv", instance="two", code="certificate_expires", severity="warning"}', values: 1x6 }
+    alert_rule_test:
+      - alertname: RaftkvCertificateExpires
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: raftkv, instance: two }
+            exp_annotations:
+              summary: two has a certificate for less than 7 days
+              description: Run raftkv certs renew, and copy the folders. See raftkv manual on-call.

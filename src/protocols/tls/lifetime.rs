@@ -6,8 +6,9 @@ use raftkv_base::counted;
 
 use crate::limits::CERTIFICATE_WARNING;
 
-/// The warning covers at most this fraction of a lifetime. cert-manager renews when a third is left, which is earlier.
-const WARNING_SHARES: u32 = 4;
+/// The warning covers at most this fraction of a lifetime. A regular renewal must come before the warning: Vault's agent renews
+/// when 15 % are left, and cert-manager when a third is left.
+const WARNING_SHARES: u32 = 10;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Lifetime {
@@ -35,13 +36,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_warning_starts_in_the_last_quarter_and_at_most_30_days_before_the_expiry() {
-        for (hours, warning_hours) in [(4, 1), (21 * 24, 126), (90 * 24, 540), (730 * 24, 30 * 24)] {
+    fn the_warning_starts_in_the_last_tenth_and_at_most_30_days_before_the_expiry() {
+        for (hours, warning_hours) in [(10, 1), (20 * 24, 48), (90 * 24, 9 * 24), (730 * 24, 30 * 24)] {
             let lifetime = Lifetime::between(0, hours * 3600);
             let first = lifetime.expires - Duration::from_secs(warning_hours * 3600);
             assert_eq!(lifetime.warning(first - Duration::from_secs(1)), None);
             assert!(lifetime.warning(first).unwrap().starts_with("expires within"));
             assert_eq!(lifetime.warning(lifetime.expires + Duration::from_secs(1)).unwrap(), "has expired");
+        }
+    }
+
+    #[test]
+    fn a_renewal_at_85_percent_of_any_lifetime_comes_before_the_warning() {
+        for hours in [1, 24, 7 * 24, 90 * 24, 150 * 24, 730 * 24] {
+            let lifetime = Lifetime::between(0, hours * 3600);
+            assert_eq!(lifetime.warning(lifetime.start + Duration::from_hours(hours.cast_unsigned()) * 85 / 100), None);
         }
     }
 }
