@@ -87,6 +87,10 @@ impl Contents {
         let unused = unused.filter_map(about_unused).collect();
         Ok(Contents { chain, key, dialing_chain, dialing_key, node_authorities, client_authorities, lists, unused })
     }
+
+    pub fn certificates(&self) -> impl Iterator<Item = &Item> {
+        self.chain.iter().chain(&self.dialing_chain).chain(&self.node_authorities).chain(&self.client_authorities)
+    }
 }
 
 /// The lists of a file in DER or PEM.
@@ -116,15 +120,23 @@ fn items_of(file: &PemFile, required: BlockKind) -> Result<Vec<Item>, Certificat
     if first(required).is_some() {
         return Ok(blocks.into_iter().map(|block| Item { location: location(&block), block }).collect());
     }
-    let name = match required {
-        BlockKind::Key if first(BlockKind::EncryptedKey).is_some() => {
-            return Err(file.error("it has a passphrase; remove that with openssl pkey"));
-        }
-        BlockKind::Key => "private key",
-        BlockKind::List => "revocation list",
-        _ => "certificate",
-    };
-    Err(file.error(format_args!("it has no {name} in the PEM format; openssl converts DER and PKCS #12")))
+    if required == BlockKind::Key && first(BlockKind::EncryptedKey).is_some() {
+        return Err(file.error("it has a passphrase; remove that with openssl pkey"));
+    }
+    let name = name_of(required).expect("each file is for certificates, a key or lists");
+    Err(match blocks.iter().find_map(|block| name_of(block.kind)) {
+        Some(found) => file.error(format_args!("it has a {found}, but no {name}; are two files swapped?")),
+        None => file.error(format_args!("it has no {name} in the PEM format; openssl converts DER and PKCS #12")),
+    })
+}
+
+fn name_of(kind: BlockKind) -> Option<&'static str> {
+    match kind {
+        BlockKind::Certificate => Some("certificate"),
+        BlockKind::Key | BlockKind::EncryptedKey => Some("private key"),
+        BlockKind::List => Some("revocation list"),
+        BlockKind::Curve | BlockKind::Commented | BlockKind::Unknown => None,
+    }
 }
 
 fn about_unused(item: &Item) -> Option<String> {

@@ -22,6 +22,11 @@ impl Lifetime {
         Lifetime { start: time(start_s), expires: time(expires_s) }
     }
 
+    /// The time during which both certificates are valid.
+    pub fn overlap(self, other: Lifetime) -> Lifetime {
+        Lifetime { start: self.start.max(other.start), expires: self.expires.min(other.expires) }
+    }
+
     /// The predicate of a warning, if the expiry is near or past.
     pub fn warning(&self, now: SystemTime) -> Option<String> {
         let Ok(left) = self.expires.duration_since(now) else { return Some("has expired".to_string()) };

@@ -116,10 +116,12 @@ impl Block {
         if label == "ENCRYPTED PRIVATE KEY" || body.contains(",ENCRYPTED") {
             return Some(Block::without_content(BlockKind::EncryptedKey, line));
         }
-        let kind = match label {
-            "CERTIFICATE" => BlockKind::Certificate,
-            "PRIVATE KEY" | "RSA PRIVATE KEY" | "EC PRIVATE KEY" => BlockKind::Key,
-            "X509 CRL" => BlockKind::List,
+        let (kind, label) = match label {
+            "CERTIFICATE" => (BlockKind::Certificate, label),
+            "PRIVATE KEY" | "RSA PRIVATE KEY" | "EC PRIVATE KEY" => (BlockKind::Key, label),
+            // etcd takes each such label, for example `ECDSA PRIVATE KEY`.
+            _ if label.ends_with(" PRIVATE KEY") => (BlockKind::Key, "PRIVATE KEY"),
+            "X509 CRL" => (BlockKind::List, label),
             "EC PARAMETERS" => return Some(Block::without_content(BlockKind::Curve, line)),
             _ => return Some(Block::without_content(BlockKind::Unknown, line)),
         };

@@ -1,10 +1,12 @@
 //! Sentences for the errors of rustls.
 
+use std::time::SystemTime;
 use std::{fmt, io};
 
 use rustls::{AlertDescription as Alert, CertificateError as Fault, Error};
 
 use super::go_rules::Violation;
+use super::lifetime::Lifetime;
 
 #[derive(Debug)]
 struct TlsRefusal(Error);
@@ -29,18 +31,30 @@ pub fn is_expiry(error: &io::Error) -> bool {
     matches!(refusal, Some(TlsRefusal(Error::InvalidCertificate(Fault::Expired | Fault::ExpiredContext { .. }))))
 }
 
+/// TLS has one alert for both ends of a lifetime. The dates of the refused certificate, `shown`, tell which end is meant.
+pub(super) fn explain_alert(error: Error, shown: Option<Lifetime>, now: SystemTime) -> Error {
+    let (Error::AlertReceived(Alert::CertificateExpired), Some(shown)) = (&error, shown) else { return error };
+    let sentence = if now > shown.expires {
+        "it refuses this side's certificate, which has expired or has an expired authority"
+    } else if now < shown.start {
+        "it refuses this side's certificate, because the certificate or its authority is not valid yet; check the clocks"
+    } else {
+        "it refuses the dates of this side's certificate, which is valid by this side's clock; check both clocks, and the dates of \
+         the other side's authorities"
+    };
+    Error::General(sentence.to_string())
+}
+
 pub fn reason(error: &Error) -> String {
     match error {
         Error::InvalidCertificate(fault) => format!("its certificate {}", of_fault(fault)),
         Error::AlertReceived(Alert::CertificateRevoked) => {
             "it refuses this side's certificate, which is revoked".into()
         }
-        Error::AlertReceived(Alert::CertificateExpired) => {
-            "it refuses this side's certificate, which has expired or has an expired authority".into()
+        Error::AlertReceived(Alert::UnknownCA) => {
+            "it does not trust the authority of this side's certificate, or this side's file lacks an intermediate authority".into()
         }
-        Error::AlertReceived(Alert::UnknownCA | Alert::DecryptError) => {
-            "it does not trust the authority of this side's certificate".into()
-        }
+        Error::AlertReceived(Alert::DecryptError) => "it does not trust the authority of this side's certificate".into(),
         // Operators and their tools search logs for the words in parentheses, here and for the allowed names.
         Error::AlertReceived(Alert::BadCertificate | Alert::CertificateUnknown) => {
             "it refuses this side's certificate; its own message names the cause (remote error: tls: bad certificate)"
@@ -68,7 +82,11 @@ fn of_fault(fault: &Fault) -> String {
         Fault::NotValidYet => "is from an authority that is not valid yet; check the clocks".into(),
         Fault::UnknownRevocationStatus => "may be revoked: the list of its authority has no valid signature".into(),
         Fault::NotValidYetContext { .. } => "is not valid yet; check the clocks".into(),
-        Fault::UnknownIssuer | Fault::BadSignature => "is from another authority".into(),
+        // A certificate does not show whether its issuer is a root.
+        Fault::UnknownIssuer => {
+            "is from another authority, or lacks an intermediate authority, which must follow it in its file".into()
+        }
+        Fault::BadSignature => "is from another authority".into(),
         Fault::NotValidForName => "has none of the allowed names (client certificate authentication failed)".into(),
         Fault::NotValidForNameContext { expected, presented } => {
             // rustls writes DnsName("a") and IpAddress(::1).
@@ -95,5 +113,23 @@ fn of_fault(fault: &Fault) -> String {
             "has a signature of an unsupported kind, such as SHA-1; issue it with SHA-256".into()
         }
         other => format!("is refused: {other}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, UNIX_EPOCH};
+
+    use super::*;
+
+    #[test]
+    fn only_a_certificate_past_its_end_is_called_expired() {
+        for (second, cause) in [(9, "not valid yet"), (15, "check both clocks"), (21, "has expired")] {
+            let (alert, now) =
+                (Error::AlertReceived(Alert::CertificateExpired), UNIX_EPOCH + Duration::from_secs(second));
+            let sentence = reason(&explain_alert(alert, Some(Lifetime::between(10, 20)), now));
+            assert!(sentence.contains(cause), "{sentence}");
+            assert_eq!(sentence.contains("expired"), second > 20, "{sentence}");
+        }
     }
 }

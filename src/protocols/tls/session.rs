@@ -9,6 +9,7 @@
 
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use bytes::{Buf, BytesMut};
 use raftkv_base::guard::{Guard, mutant};
@@ -17,8 +18,9 @@ use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 
+use super::lifetime::Lifetime;
 use super::names::{common_name, last_common_name};
-use super::reasons::refusal;
+use super::reasons::{explain_alert, refusal};
 use super::verifier::Verifier;
 
 #[derive(Debug)]
@@ -27,6 +29,8 @@ pub struct TlsSession {
     connection: rustls::Connection,
     /// For the check after the handshake, with the name of the dialed server. It stays if the check fails.
     unchecked: Option<(Arc<Verifier>, Option<ServerName<'static>>)>,
+    /// The dates of the chain that this side shows.
+    shown: Option<Lifetime>,
     /// Decrypted input that did not fit into the caller's buffer.
     input: BytesMut,
     /// Bytes of the caller's output that are encrypted, but not counted yet.
@@ -42,10 +46,12 @@ impl TlsSession {
         connection: rustls::Connection,
         verifier: Arc<Verifier>,
         server: Option<ServerName<'static>>,
+        shown: Option<Lifetime>,
     ) -> TlsSession {
         TlsSession {
             connection,
             unchecked: Some((verifier, server)),
+            shown,
             input: BytesMut::new(),
             uncounted_bytes: 0,
             socket_may_have_input: false,
@@ -176,7 +182,8 @@ impl TlsSession {
     fn decrypt(&mut self, mut received: &[u8]) -> io::Result<()> {
         while !received.is_empty() && !self.has_ended {
             self.connection.read_tls(&mut received)?;
-            let state = self.connection.process_new_packets().map_err(|error| refusal(&error))?;
+            let state = self.connection.process_new_packets();
+            let state = state.map_err(|error| refusal(&explain_alert(error, self.shown, SystemTime::now())))?;
             if self.unchecked.is_some() && !self.connection.is_handshaking() {
                 self.check_if_resumed().map_err(|error| refusal(&error))?;
             }

@@ -24,7 +24,12 @@ impl TestAuthority {
 
     /// `name` is the host, the common name and the serial number.
     fn issue(&self, name: &str, purposes: &[ExtendedKeyUsagePurpose]) -> TlsFiles {
+        self.issue_from(name, purposes, 1975)
+    }
+
+    fn issue_from(&self, name: &str, purposes: &[ExtendedKeyUsagePurpose], first_year: i32) -> TlsFiles {
         let (mut params, key) = (CertificateParams::new([name.to_string()]).unwrap(), KeyPair::generate().unwrap());
+        params.not_before = date_time_ymd(first_year, 1, 1);
         params.distinguished_name.push(DnType::CommonName, name);
         params.extended_key_usages = purposes.to_vec();
         params.serial_number = Some(name.as_bytes().to_vec().into());
@@ -203,5 +208,76 @@ fn the_first_message_shows_the_role_even_if_it_arrives_byte_by_byte() {
         assert_eq!(read, Some((expected, message.clone())));
         let too_long = ClientHelloReader::default().read(&mut &message[..20], 10).unwrap_err();
         assert_eq!(too_long.kind(), io::ErrorKind::PermissionDenied);
+    }
+}
+
+#[test]
+fn both_sides_say_that_a_certificate_is_not_valid_yet() {
+    let authority = TestAuthority::new();
+    let errors = link(&authority.issue_from("b", &[ClientAuth], 3000), &authority.peer("a", peers()));
+    assert_eq!(errors.matches("not valid yet").count(), 2, "{errors}");
+}
+
+/// The PEM texts of node 1, whose certificate comes from an intermediate authority.
+struct ChainTexts {
+    root: String,
+    intermediate: String,
+    own: String,
+    key: String,
+}
+
+impl ChainTexts {
+    fn new(key: KeyPair) -> ChainTexts {
+        let root = TestAuthority::new();
+        let (mut params, intermediate_key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+        params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        params.distinguished_name.push(DnType::CommonName, "intermediate");
+        let intermediate = params.signed_by(&intermediate_key, &root.issuer).unwrap().pem();
+        let mut own = CertificateParams::new(["node1.raftkv.internal".to_string()]).unwrap();
+        own.distinguished_name.push(DnType::CommonName, "own");
+        ChainTexts {
+            root: std::fs::read_to_string(root.folder.path().join("ca")).unwrap(),
+            intermediate,
+            own: own.signed_by(&key, &Issuer::new(params, intermediate_key)).unwrap().pem(),
+            key: key.serialize_pem(),
+        }
+    }
+}
+
+/// The error for these contents of `cert.pem`, `key.pem` and `ca.pem`.
+fn fault_of_node(texts: [&str; 3]) -> Option<String> {
+    let folder = tempfile::tempdir().unwrap();
+    for (name, text) in ["cert.pem", "key.pem", "ca.pem"].into_iter().zip(texts) {
+        std::fs::write(folder.path().join(name), text).unwrap();
+    }
+    let error = Certificates::load_as(TlsFiles::in_directory(folder.path()), raftkv_base::NodeId::new(1)).err()?;
+    Some(error.to_string().replace(&format!("{}/", folder.path().display()), ""))
+}
+
+#[test]
+fn the_content_of_a_key_decides_its_form_and_not_its_label() {
+    for algorithm in [&rcgen::PKCS_RSA_SHA256, &rcgen::PKCS_ECDSA_P256_SHA256, &rcgen::PKCS_ED25519] {
+        let ChainTexts { root, intermediate, own, key } = ChainTexts::new(KeyPair::generate_for(algorithm).unwrap());
+        for label in ["PRIVATE KEY", "RSA PRIVATE KEY", "EC PRIVATE KEY", "ECDSA PRIVATE KEY"] {
+            let texts = [&format!("{own}{intermediate}"), &key.replace("PRIVATE KEY", label), &root];
+            assert_eq!(fault_of_node(texts.map(String::as_str)), None, "{algorithm:?} {label}");
+        }
+    }
+}
+
+#[test]
+fn a_wrong_order_a_missing_intermediate_and_swapped_files_are_named() {
+    let ChainTexts { root, intermediate, own, key } = ChainTexts::new(KeyPair::generate().unwrap());
+    let (chain, reversed) = (format!("{own}{intermediate}"), format!("{intermediate}{own}"));
+    let second_line = intermediate.lines().count() + 1;
+    for (texts, cause) in [
+        ([&reversed, &key, &root], &*format!("cert.pem, line {second_line}: the chain is in the wrong order")),
+        ([&own, &key, &root], "lacks an intermediate authority"),
+        ([&key, &chain, &root], "cert.pem: it has a private key, but no certificate; are two files swapped?"),
+        ([&chain, &root, &key], "key.pem: it has a certificate, but no private key; are two files swapped?"),
+        ([&root, &key, &chain], "it is the key of ca.pem, line 1, and not of cert.pem; are these files swapped?"),
+    ] {
+        let fault = fault_of_node(texts.map(String::as_str)).unwrap();
+        assert!(fault.contains(cause), "{fault}");
     }
 }

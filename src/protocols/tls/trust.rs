@@ -19,7 +19,6 @@ use std::time::SystemTime;
 use raftkv_base::NodeId;
 use rustls::client::Resumption;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::NoServerSessionStorage;
 use rustls::server::danger::ClientCertVerifier;
@@ -100,8 +99,10 @@ impl Trust {
         // The first random number takes milliseconds, which must not stall the first handshake of a node.
         let _ = provider.secure_random.fill(&mut [0]);
         let (contents, algorithms) = (Contents::new(files)?, provider.signature_verification_algorithms);
-        let own = contents.key.as_ref().map(|key| own_key(&contents.chain, key, &provider)).transpose()?.map(Arc::new);
-        let separate = contents.dialing_key.as_ref().map(|key| own_key(&contents.dialing_chain, key, &provider));
+        let own = contents.key.as_ref().map(|key| own_key(&contents.chain, key, &contents, &provider));
+        let own = own.transpose()?.map(Arc::new);
+        let separate =
+            contents.dialing_key.as_ref().map(|key| own_key(&contents.dialing_chain, key, &contents, &provider));
         let shown = separate.transpose()?.map(Arc::new).or(own.clone());
         let dialing_lifetime =
             contents.dialing_chain.first().and_then(|item| Some(Certificate::parse(&item.block.der)?.lifetime));
@@ -193,7 +194,13 @@ impl Trust {
     pub fn accept(&self, anonymous: Anonymous) -> io::Result<TlsSession> {
         let accepting = self.accepting.as_ref().ok_or_else(|| io::Error::other("a server needs a certificate"))?;
         let connection = ServerConnection::new(accepting[anonymous as usize].clone());
-        Ok(TlsSession::new(connection.map_err(|error| refusal(&error))?.into(), self.verifier.clone(), None))
+        let connection = connection.map_err(|error| refusal(&error))?;
+        Ok(TlsSession::new(connection.into(), self.verifier.clone(), None, self.own_lifetime()))
+    }
+
+    /// The time during which the own certificate and its authorities are valid.
+    fn own_lifetime(&self) -> Option<Lifetime> {
+        self.authorities().own_lifetimes().reduce(Lifetime::overlap)
     }
 
     /// Begins a session with the server `host`: a name, or an IP address with or without brackets.
@@ -212,7 +219,8 @@ impl Trust {
     fn dial_with(&self, config: &Arc<ClientConfig>, host: &str) -> io::Result<TlsSession> {
         let name = server_name(host).map_err(|error| refusal(&error))?;
         let connection = ClientConnection::new(config.clone(), name.clone()).map_err(|error| refusal(&error))?;
-        Ok(TlsSession::new(connection.into(), self.verifier.clone(), Some(name)))
+        let shown = self.dialing_lifetime.or_else(|| self.own_lifetime());
+        Ok(TlsSession::new(connection.into(), self.verifier.clone(), Some(name), shown))
     }
 
     /// Begins a client's session with the node at `HOST:PORT`.
@@ -306,16 +314,37 @@ fn is_from_own_authority(certificate: &CertificateDer<'_>) -> bool {
     })
 }
 
-fn own_key(chain: &[Item], key: &Item, provider: &CryptoProvider) -> Result<CertifiedKey, CertificateError> {
+fn own_key(
+    chain: &[Item],
+    key: &Item,
+    contents: &Contents,
+    provider: &CryptoProvider,
+) -> Result<CertifiedKey, CertificateError> {
     let unusable = || key.location.error("use a key of the kind P-256, P-384, Ed25519, or RSA with 2048 to 8192 bits");
-    let certificates = chain.iter().map(|item| CertificateDer::from(item.block.der.clone())).collect();
-    let secret = PrivateKeyDer::from_pem_slice(key.block.text.as_bytes()).map_err(|_| unusable())?;
-    CertifiedKey::from_der(certificates, secret, provider).map_err(|error| match error {
-        Error::InconsistentKeys(_) => {
-            key.location.error(format_args!("it is not the key of {}", chain[0].location.path.display()))
+    // As in etcd and OpenSSL, the content shows the key's form. Some programs write the label of another form.
+    let secret = PrivateKeyDer::try_from(key.block.der.clone()).map_err(|_| unusable())?;
+    let secret = provider.key_provider.load_private_key(secret).map_err(|_| unusable())?;
+    let certify = |chain: &[Item]| {
+        let certificates = chain.iter().map(|item| CertificateDer::from(item.block.der.clone())).collect();
+        let certified = CertifiedKey::new(certificates, secret.clone());
+        certified.keys_match().map(|()| certified)
+    };
+    certify(chain).map_err(|error| {
+        let has_key = |item: &&Item| certify(std::slice::from_ref(*item)).is_ok();
+        let file = chain[0].location.path.display();
+        if let Some(own) = chain.iter().find(has_key) {
+            return own.location.error(
+                "the chain is in the wrong order: the key belongs to this certificate, so put it first, before its authorities",
+            );
         }
-        Error::InvalidCertificate(_) => chain[0].location.error(reason(&error)),
-        _ => unusable(),
+        if let Some(own) = contents.certificates().find(has_key) {
+            let why = format_args!("it is the key of {}, and not of {file}; are these files swapped?", own.location);
+            return key.location.error(why);
+        }
+        match error {
+            Error::InvalidCertificate(_) => chain[0].location.error(reason(&error)),
+            _ => key.location.error(format_args!("it is not the key of {file}")),
+        }
     })
 }
 
