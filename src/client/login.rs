@@ -129,7 +129,8 @@ pub(super) fn is_login_refusal(code: ErrorCode) -> bool {
 impl Client {
     /// Makes the client log in on each connection. Its watchers, images, leases and locks log in, too.
     ///
-    /// Wrong credentials end a call with [`ErrorCode::LoginFailed`]. Without TLS, the credentials travel as plain text.
+    /// Wrong credentials end a call with [`ErrorCode::LoginFailed`]. Without TLS, the credentials travel as plain text. A node
+    /// that demands TLS never gets them: the call ends with [`ErrorCode::TlsRequired`] before.
     ///
     /// ```no_run
     /// # mod raftkv { pub use {raftkv_api as api, raftkv_client as client}; }

@@ -8,7 +8,14 @@
 //! The first address that answers the greeting wins, and the client closes the other connections. If the answer is a
 //! refusal, the race goes on. The race returns the refusal only if it ends without a winner.
 //!
+//! A port that demands TLS refuses the first request in plain text, but that request has crossed the network by then. So without
+//! TLS, an empty login precedes a login with a secret. This *probe* needs no right and changes nothing. Its refusal counts as the
+//! refusal of the greeting. The probe has a connection of its own, because a node exempts only a connection's first two requests from
+//! the rate limit of a lease's holder.
+//!
 //! ```text
+//!     +--the probe is accepted--+
+//!     v                         |
 //! Connecting --connected--> Greeting --answer--> finished
 //!     |                        |
 //!     +------------------------+--error or timeout--> failed: the next address is tried at once
@@ -19,7 +26,7 @@ use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-use raftkv_api::{IfNotLeading, Reply, Request};
+use raftkv_api::{Credentials, IfNotLeading, Reply, Request};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use socket2::{Domain, Protocol, Socket, Type};
@@ -70,6 +77,8 @@ struct Attempt {
     address: SocketAddr,
     connection: Connection,
     phase: Phase,
+    /// The connection carries the probe in place of the greeting.
+    is_probe: bool,
     /// The time limit of the current phase.
     until: Instant,
 }
@@ -151,6 +160,7 @@ impl<'a> Race<'a> {
                         address,
                         connection,
                         phase: Phase::Connecting,
+                        is_probe: self.new_encryption.is_none() && self.greeting.is_some_and(has_secret),
                         until: now + self.step_timeout,
                     });
                     self.next_start = now + self.head_start;
@@ -229,7 +239,8 @@ impl Attempt {
             };
             self.phase = Phase::Greeting;
             self.until = raftkv_clock::instant() + step_timeout;
-            self.connection.queue(greeting, IfNotLeading::Forward);
+            let probe = self.is_probe.then(|| Request::Login(Box::new(Credentials::token(""))));
+            self.connection.queue(probe.as_ref().unwrap_or(greeting), IfNotLeading::Forward);
         }
         if self.phase == Phase::Greeting {
             self.connection.read_some()?;
@@ -238,11 +249,31 @@ impl Attempt {
             // this write send the greeting.
             self.connection.write_some()?;
             if let Some((_, reply)) = self.connection.take_reply()? {
+                if self.is_probe && reply.result.is_ok() {
+                    return self.reconnect(step_timeout).map(Progress::Pending);
+                }
                 return Ok(Progress::Finished(OpenConnection { connection: self.connection, answer: Some(reply) }));
             }
         }
         if raftkv_clock::instant() >= self.until { Err(no_answer()) } else { Ok(Progress::Pending(self)) }
     }
+
+    /// Replaces the probe's connection by one for the greeting.
+    fn reconnect(self, step_timeout: Duration) -> io::Result<Attempt> {
+        // A nearly full port may have no room for both connections.
+        drop(self.connection);
+        Ok(Attempt {
+            address: self.address,
+            connection: Connection::new(start_connect(self.address)?, None),
+            phase: Phase::Connecting,
+            is_probe: false,
+            until: raftkv_clock::instant() + step_timeout,
+        })
+    }
+}
+
+fn has_secret(greeting: &Request) -> bool {
+    matches!(greeting, Request::Login(credentials) if !credentials.secret.expose().is_empty())
 }
 
 impl OpenConnection {

@@ -109,3 +109,14 @@ fn an_address_that_leads_nowhere_leaves_time_for_the_others() {
     client.put("k", "v").unwrap();
     client.put("k", "v").unwrap();
 }
+
+#[test]
+fn a_node_that_demands_tls_gets_no_secret() {
+    for credentials in [Credentials::password("app", "secret"), Credentials::token("secret")] {
+        let server = Server::start(1, |_, _| refused(ErrorCode::TlsRequired)).refuse_greetings(ErrorCode::TlsRequired);
+        let mut client = client(&[&server.address], 60_000).with_credentials(credentials);
+        assert!(client.get("k").unwrap_err().is(ErrorCode::TlsRequired));
+        assert!(client.status(&server.address).unwrap_err().is(ErrorCode::TlsRequired));
+        assert_eq!(server.state.lock().unwrap().asked, []);
+    }
+}
