@@ -317,6 +317,15 @@ impl CallHost for EtcdNode<'_, '_> {
         raftkv_interthread::users::check_users_confirmed(self.context.shared(), answer)
     }
 
+    fn may_lack_home(&self) -> bool {
+        raftkv_interthread::users::starting::may_lack_home(self.context.shared())
+            && self.context.unmatched_certificate().is_some()
+    }
+
+    fn check_rules_known(&self, answer: &ReplyResult) -> Result<(), Error> {
+        raftkv_interthread::users::starting::check_rules_known(self.context.shared(), answer)
+    }
+
     fn doubt_about_certificate(&self) -> Option<Error> {
         self.context.unmatched_certificate()?.doubt()
     }

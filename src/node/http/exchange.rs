@@ -28,6 +28,7 @@ use raftkv_base::Moment;
 use raftkv_base::lowered;
 use raftkv_interthread::events::result_cost_bytes;
 use raftkv_interthread::memory_shares::{MODERATE_BYTES, SMALL_REPLY_BYTES};
+use raftkv_interthread::users::starting::may_lack_home;
 use raftkv_net::{CallTag, ReplyKind, is_repeatable};
 
 use super::activity::is_failure;
@@ -159,15 +160,18 @@ impl HttpExchange {
             }
             self.allowed_origin = allowed_origin(&request, node.site).cloned();
             check_certificate(&request, &node.site.rules, context)?;
+            // The node may catch up while it looks for the user, so this test comes first.
+            let is_starting = may_lack_home(context.shared());
             let credentials = self.user.begin(&request, &node.site.rules, context);
             let handled = route(request, caller, &context.port, node.site);
-            match credentials {
+            let handled = match credentials {
                 Some(credentials) => {
                     context.has_seen_secret = true;
                     after_login(credentials, handled)
                 }
                 None => handled,
-            }
+            };
+            if is_starting { self.user.after_rules(handled) } else { handled }
         });
         self.perform(handled, out, node)
     }

@@ -8,6 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use raftkv_api::access::{AccessMode, Caller, Identity};
 use raftkv_api::{Credentials, Error, ErrorCode, Handling, Outcome, ReplyResult, Request};
+use raftkv_interthread::users::starting::{ask_for_rules, depends_on_home};
 use raftkv_interthread::users::{UnmatchedCertificate, check_users_confirmed};
 use raftkv_net::RequestContext;
 
@@ -21,6 +22,8 @@ use super::{gateway, token};
 pub struct HttpUser {
     user: RequestUser,
     login: LoginState,
+    /// The open request is that of [`HttpUser::after_rules`].
+    awaits_home: bool,
 }
 
 /// The user of the current request.
@@ -182,7 +185,11 @@ impl HttpUser {
     /// A public path, such as a probe, asks with the rights of the node.
     fn begin_as_node(&mut self) {
         let identity = Arc::new(Identity { caller: Caller::NODE, ..Identity::default() });
-        *self = HttpUser { user: RequestUser::Named { identity, expires_s: None }, login: LoginState::Unknown };
+        *self = HttpUser {
+            user: RequestUser::Named { identity, expires_s: None },
+            login: LoginState::Unknown,
+            awaits_home: false,
+        };
     }
 
     fn begin_without_header(&mut self, changes: u64, context: &mut RequestContext<'_>) {
@@ -232,7 +239,7 @@ impl HttpUser {
             Some(identity) => RequestUser::Named { identity: Arc::new(identity), expires_s: None },
             None => RequestUser::Anonymous(context.unmatched_certificate()),
         };
-        *self = HttpUser { user, login: LoginState::Unknown };
+        *self = HttpUser { user, login: LoginState::Unknown, awaits_home: false };
     }
 
     /// Whether the last request's user holds for a request with this header.
@@ -252,6 +259,26 @@ impl HttpUser {
         }
     }
 
+    /// Makes the request in `handled` wait for the home of the certificate's user, which a starting node may lack.
+    pub fn after_rules(&mut self, handled: Handled) -> Handled {
+        self.awaits_home = matches!(self.user, RequestUser::Anonymous(Some(_)))
+            && matches!(&handled, Ok(HttpStep::Ask(first, _)) if depends_on_home(first));
+        if !self.awaits_home {
+            return handled;
+        }
+        ask(ask_for_rules(), |answer, _| answer.map_err(Into::into).and(handled))
+    }
+
+    #[cold]
+    fn on_rules(&mut self, answer: &mut ReplyResult) {
+        let RequestUser::Anonymous(Some(certificate)) = &self.user else { return };
+        match certificate.identify_after(answer) {
+            Ok(Some(identity)) => self.user = RequestUser::Named { identity: Arc::new(identity), expires_s: None },
+            Ok(None) => {}
+            Err(refusal) => *answer = Err(refusal),
+        }
+    }
+
     /// Moves a request into the user's home. Each poll of a watch passes here too, so a watch ends with its token.
     pub fn enter(&self, request: Request) -> Result<Request, Error> {
         let Some(identity) = self.identity() else { return Ok(request) };
@@ -261,6 +288,9 @@ impl HttpUser {
 
     /// Each answer of the node passes here, also that to a login.
     pub fn on_reply(&mut self, answer: &mut ReplyResult) {
+        if std::mem::take(&mut self.awaits_home) {
+            return self.on_rules(answer);
+        }
         // A poll can wait beyond the expiry. Other answers pass, because an error would misreport an applied write.
         if matches!(answer, Ok(Outcome::Changes { .. }))
             && let Err(expired) = self.check_expiry()
@@ -298,7 +328,7 @@ impl HttpUser {
             // The request itself was a login. Its user must not pass to the next request.
             LoginState::Known(_) | LoginState::Unknown => (LoginState::Unknown, None),
         };
-        *self = HttpUser { user: RequestUser::Named { identity, expires_s }, login };
+        *self = HttpUser { user: RequestUser::Named { identity, expires_s }, login, awaits_home: false };
     }
 }
 

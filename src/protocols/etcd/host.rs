@@ -174,6 +174,10 @@ pub trait CallHost {
     /// The connection's certificate may name a new user, and this node may not have applied that user's creation yet.
     /// In that case, this method returns an error that tells the client to try again.
     fn doubt_about_certificate(&self) -> Option<Error>;
+    /// Whether the connection has a certificate, and this node may lack the home of its user.
+    fn may_lack_home(&self) -> bool;
+    /// See [`raftkv_interthread::users::starting::check_rules_known`].
+    fn check_rules_known(&self, answer: &ReplyResult) -> Result<(), Error>;
     /// Makes a token for `caller`. Returns `None` if the cluster has no signing key yet.
     fn sign_login(&self, caller: Caller) -> Option<String>;
     /// Fails if `caller` lacks a right in `needs`.

@@ -1,6 +1,7 @@
-//! Logins at a node that lacks the latest users.
+//! Logins and keys at a node that lacks the latest users, or the prefix for Redis.
 
 use raftkv::base::access::AccessMode;
+use rustix::process::Signal;
 
 use super::guarded::{Guarded, PASSWORD};
 use crate::common::site::Site;
@@ -11,10 +12,13 @@ use crate::compatibility::resp::Redis;
 fn miss(site: &mut Site, changes: &str) {
     site.cluster.stop(1);
     site.succeed(&format!("change() {{ raftkv \"$@\" --timeout-ms 60000; }}; {changes}"));
-    site.cluster.kill(2);
-    site.cluster.kill(3);
+    signal_others(site, Signal::STOP);
     site.cluster.spawn(1);
-    eventually("node 1 listens", || site.shell("curl $HTTP/health").0 == 0);
+    site.cluster.await_log(1, "ready on", 2);
+}
+
+fn signal_others(site: &Site, signal: Signal) {
+    (2..=3).for_each(|node| site.cluster.signal(node, signal));
 }
 
 /// Runs the commands at the same time, because each one may wait for a leader. Each must print `part`.
@@ -84,4 +88,64 @@ fn only_a_node_with_a_leader_says_that_a_certificate_has_no_user() {
         r#"curl -i $AS_CLIENT https://$HTTP/v3/kv/put -d '{"key":"aw=="}'"#,
     ];
     expect_of_each(&site, &commands, " 503 ");
+}
+
+#[test]
+fn a_starting_node_holds_the_commands_of_redis_until_it_knows_the_prefix() {
+    let mut site = Site::prepare(3).start(&[]);
+    site.cluster.client().put("k", "other").unwrap();
+    miss(&mut site, "change redis prefix redis/");
+    let send = || {
+        let mut redis = Redis::to(&site.cluster.address(1));
+        redis.send("SET k new").unwrap();
+        redis
+    };
+    let mut early = Some(send());
+    site.cluster.client().status(&site.cluster.address(1)).unwrap();
+    signal_others(&site, Signal::CONT);
+    // On a slow machine, the wait for a leader may end before the others are back.
+    eventually("the node writes", || early.take().unwrap_or_else(send).receive().unwrap().flat() == "+OK");
+    assert_eq!(site.succeed("raftkv get k; raftkv get redis/k"), "other\nnew\n");
+}
+
+#[test]
+fn a_node_that_can_not_learn_the_prefix_runs_no_command_of_redis() {
+    let mut site = Site::prepare(3).start(&[]);
+    miss(&mut site, "change redis prefix redis/");
+    let mut redis = Redis::to(&site.cluster.address(1));
+    redis.send("MULTI;SET k v").unwrap();
+    assert!(redis.receive().unwrap().flat().starts_with("-ERR no_leader"));
+    assert!(redis.receive().is_err(), "the connection closes");
+}
+
+#[test]
+fn a_starting_node_holds_the_requests_of_a_certificate_until_it_knows_the_home() {
+    let mut site = Site::prepare(3).secured().start(&[]);
+    site.succeed("raftkv certs add-user certs ada");
+    miss(&mut site, "change user add ada --home ada/ --no-password --certs certs/client");
+    // `say` adds the last byte of a body.
+    let http = |start: &str, body: &str| {
+        let length = body.len() + 1;
+        format!("{start} HTTP/1.1\r\nHost: localhost\r\nX-Raftkv: 1\r\nContent-Length: {length}\r\n\r\n{body}")
+    };
+    let writes = [
+        (site.cluster.address(1), "PUT lines v".to_string()),
+        (site.cluster.address(1), "*3\r\n$3\r\nSET\r\n$5\r\nredis\r\n$1\r\nv\r".to_string()),
+        (site.http(1), http("PUT /v1/kv/http", "v")),
+        (site.http(1), http("POST /v3/kv/put", r#"{"key":"ZXRjZA=="}"#)),
+    ];
+    let send = |(address, write): &(String, String)| {
+        let mut talk = site.talk_as("certs/ada", address);
+        talk.say(write);
+        talk
+    };
+    let early = writes.each_ref().map(send);
+    // The node still answers requests about itself.
+    site.cluster.client().status(&site.cluster.address(1)).unwrap();
+    signal_others(&site, Signal::CONT);
+    for (write, talk) in writes.iter().zip(early) {
+        let mut talk = Some(talk);
+        eventually("the node writes", || talk.take().unwrap_or_else(|| send(write)).line().contains("OK"));
+    }
+    assert_eq!(site.succeed("raftkv list --certs certs/client"), "ada/etcd\nada/http\nada/lines\nada/redis\n");
 }

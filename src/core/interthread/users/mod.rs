@@ -5,15 +5,17 @@
 //! | file | content |
 //! |---|---|
 //! | `login_gate` | keeps clients out until authentication is on, if the node's options demand logins |
+//! | `starting` | holds the requests whose keys depend on rules that a starting node may lack |
 //! | `unverified_peers` | the rule for authentication while peers show no certificate |
 
 pub mod login_gate;
+pub mod starting;
 pub mod unverified_peers;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use raftkv_api::access::AccessMode;
+use raftkv_api::access::{AccessMode, Identity};
 use raftkv_api::{Error, ErrorCode, ReplyResult};
 
 use super::SharedState;
@@ -73,6 +75,12 @@ pub struct UnmatchedCertificate {
 impl UnmatchedCertificate {
     pub fn new(common_name: String, shared: &Arc<SharedState>) -> UnmatchedCertificate {
         UnmatchedCertificate { common_name, shared: Arc::clone(shared) }
+    }
+
+    /// Looks for the user again, after the `answer` to [`starting::ask_for_rules`].
+    pub fn identify_after(&self, answer: &ReplyResult) -> Result<Option<Identity>, Error> {
+        starting::check_rules_known(&self.shared, answer)?;
+        Ok(self.shared.served.identify_certificate(&self.common_name))
     }
 
     /// The error that replaces `login_required`, unless the certificate certainly has no user. Consensus catches up before it

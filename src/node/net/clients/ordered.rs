@@ -116,6 +116,9 @@ impl OrderedPort {
         let mut pipeline =
             RequestPipeline::new(self.node, Arc::clone(&self.limits), Arc::clone(&self.resp_host), number);
         pipeline.admits_redis = !dispatcher.shared().status.conditions.has(NodeCondition::Removed);
+        if !dispatcher.shared().served.has_caught_up() {
+            pipeline.await_rules();
+        }
         OrderedClient::new(dispatcher.loop_id(), id, remote, pipeline)
     }
 

@@ -33,7 +33,12 @@ impl RequestPipeline {
             Detected::Incomplete => {}
             Detected::Lines(lines) => self.protocol = ConnectionProtocol::Lines(lines),
             Detected::Frames(mut frames, first_request) => {
-                self.take_next(frames.on_request(first_request), admission);
+                let first = frames.on_request(first_request);
+                if let Some(wait) = &mut self.rules_wait {
+                    wait.held = Some(first);
+                } else {
+                    self.take_next(first, admission);
+                }
                 self.protocol = ConnectionProtocol::Frames(frames);
             }
             Detected::Redis(mut resp) => {
@@ -41,7 +46,8 @@ impl RequestPipeline {
                 self.protocol = ConnectionProtocol::Redis(resp);
                 self.requests.pacing = Pacing::Strict;
                 if !self.admits_redis {
-                    self.refuse_as_removed();
+                    let message = "this node is no member of the cluster; ask another node";
+                    self.refuse_redis(&Error::new(ErrorCode::NoLeader, message));
                 }
             }
             Detected::Peer(hello) => return Ok(OtherSide::Peer(hello)),
@@ -77,7 +83,7 @@ impl RequestPipeline {
 
     /// Queues the result of `Protocol::next`. Returns whether another request may follow in the input.
     #[inline(always)]
-    fn take_next(&mut self, next: Next, admission: &mut Admission) -> bool {
+    pub(super) fn take_next(&mut self, next: Next, admission: &mut Admission) -> bool {
         match next {
             Next::Request { request, if_not_leading, length } => {
                 self.take_request(request, if_not_leading, length, admission)
@@ -204,13 +210,6 @@ impl RequestPipeline {
             return Err(request);
         }
         self.requests.join(request, if_not_leading, admission)
-    }
-
-    #[cold]
-    fn refuse_as_removed(&mut self) {
-        let reply = self.refuse(ErrorCode::NoLeader, "this node is no member of the cluster; ask another node");
-        self.push_encoded(reply.freeze());
-        self.begin_close(CloseReason::Dismissed);
     }
 
     /// Queues a reply that the protocol has made itself. An empty reply needs no slot.

@@ -21,10 +21,12 @@
 //! | `request_queue` | the order of requests and replies |
 //! | `simple_gets` | decodes and answers simple gets in one pass, without slots |
 //! | `user` | the user of the connection |
+//! | `awaiting_rules` | holds requests until a starting node knows the prefixes of their keys |
 //! | `phase` | how near the connection is to its close |
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
+mod awaiting_rules;
 mod decoding;
 mod detection;
 mod input;
@@ -48,6 +50,7 @@ use raftkv_wire::protocol::lines;
 
 use crate::dispatcher::write_groups;
 use crate::memory::ledger::UNCOUNTED_BYTES;
+use crate::pipeline::awaiting_rules::RulesWait;
 use crate::pipeline::detection::Detection;
 use crate::pipeline::input::{InputBuffer, InputState};
 use crate::pipeline::phase::Phase;
@@ -82,6 +85,8 @@ pub struct RequestPipeline {
     /// Whether the connection may speak Redis's protocol. A node that was removed from the cluster refuses Redis's
     /// clients. A connection pool would otherwise get `PONG`, and take the node for healthy.
     pub(crate) admits_redis: bool,
+    /// `Some` while the node may lack the prefixes of this connection's keys.
+    rules_wait: Option<Box<RulesWait>>,
     /// The number of requests that have been decoded so far.
     decoded_requests: u64,
     /// Whether consecutive small writes are joined into one request, a *write group*. This requires that all members of the
@@ -110,6 +115,7 @@ impl RequestPipeline {
             requests: RequestQueue::new(Arc::clone(&limits)),
             phase: Phase::Serving,
             admits_redis: true,
+            rules_wait: None,
             decoded_requests: 0,
             joins_writes: false,
             unconfirmed_from: None,
@@ -139,8 +145,12 @@ impl RequestPipeline {
     #[cold]
     pub(crate) fn refresh_user(&mut self, shared: &SharedState, certificate_name: Option<String>) -> bool {
         let before = self.caller();
+        self.update_rules_wait(shared);
         let has_requests = !self.requests.is_idle();
         self.requests.user.refresh(shared, certificate_name.as_deref(), has_requests);
+        if self.rules_wait.as_ref().is_some_and(|wait| !wait.is_over()) {
+            self.requests.user.mark_outdated();
+        }
         self.update_protocol_user();
         self.caller() != before && !self.caller().is_anonymous()
     }
@@ -173,6 +183,9 @@ impl RequestPipeline {
             && let OtherSide::Peer(hello) = self.detect(admission)?
         {
             return Ok(OtherSide::Peer(hello));
+        }
+        if self.rules_wait.is_some() && self.decode_before_rules(admission, pending).is_break() {
+            return Ok(OtherSide::Client);
         }
         loop {
             self.decode(admission);

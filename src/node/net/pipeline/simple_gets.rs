@@ -47,10 +47,11 @@ struct GetCodec<'a> {
 }
 
 impl RequestPipeline {
-    /// Whether the connection has input, and no earlier request is open. Only then may gets bypass the request queue.
+    /// Whether the connection has input, no earlier request is open, and the prefixes of the keys are known. Only then may gets bypass
+    /// the request queue.
     #[inline]
     pub(crate) fn may_have_simple_gets(&self) -> bool {
-        !self.input.bytes.is_empty() && self.requests.is_idle()
+        !self.input.bytes.is_empty() && self.requests.is_idle() && self.rules_wait.is_none()
     }
 
     /// Prepares to answer the simple gets at the front of the input. Returns `None` if an earlier request is still

@@ -10,7 +10,7 @@ use crate::limits::{TURN_CLIENT_BYTES_MAX, TURN_READ_COST_BYTES};
 
 /// A node with the state `k = old`. It holds a lease while `clock` shows less than 100.
 fn with_lease(clock: fn() -> Moment) -> (Node, Arc<SharedState>) {
-    let shared = Arc::new(SharedState::default());
+    let shared = caught_up();
     let operations = [Operation::Put { key: "k".into(), value: "old".into() }].into();
     shared.served.write().store.apply(&Command { operations, ..Command::default() });
     shared.served.publish(Some(Moment(100)));

@@ -10,6 +10,7 @@ mod memory;
 mod pipeline;
 mod simple_requests;
 mod stages;
+mod starting;
 mod tls;
 mod turns;
 mod watchers;
@@ -25,6 +26,7 @@ use bytes::{Bytes, BytesMut};
 use crossbeam_channel::{Receiver, unbounded};
 use raftkv_api::{Error, ErrorCode, Found, Operation, Outcome, Reply, Request, Written};
 use raftkv_base::{ClusterId, InstanceId, Member, Members, Moment, Revision};
+use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{FromNet, KnownMembers, Origin, PeerCredit, ToNet};
 use raftkv_metrics::NetCounters;
 
@@ -41,6 +43,12 @@ fn value(value: &Bytes) -> Reply {
     let found =
         Found { value: value.clone().into(), create_revision: Revision(1), mod_revision: Revision(1), version: 1 };
     Reply { result: Ok(Outcome::Value { revision: Revision(1), found: Some(found) }), leader: None }
+}
+
+fn caught_up() -> Arc<SharedState> {
+    let shared = SharedState::default();
+    shared.served.publish_catching_up();
+    Arc::new(shared)
 }
 
 fn put_done() -> Reply {
@@ -161,7 +169,7 @@ fn config(id: u32, listener: TcpListener, peers: &[(u32, SocketAddr)], limits: N
         // With this setting, the tests also cover polling.
         spin: Spin::new(Duration::from_micros(100)),
         seed: u64::from(id),
-        shared: Arc::default(),
+        shared: caught_up(),
         redis: Arc::default(),
         clock: || Moment::ZERO,
         stages: None,

@@ -424,6 +424,14 @@ impl CallHost for Follower {
         answer.map(drop)
     }
 
+    fn may_lack_home(&self) -> bool {
+        false
+    }
+
+    fn check_rules_known(&self, _: &ReplyResult) -> Result<(), Error> {
+        Ok(())
+    }
+
     fn doubt_about_certificate(&self) -> Option<Error> {
         None
     }

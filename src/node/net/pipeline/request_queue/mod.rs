@@ -22,6 +22,7 @@
 //! | `script_pipelines` | sends consecutive scripts as one request |
 //! | `replies` | stores the replies, and encodes them in order |
 //! | `deferred_read` | lets a read wait for the memory for its reply |
+//! | `own_read` | a read that the connection sends for itself |
 //! | `group_slots` | gives consecutive writes one slot |
 
 mod accounting;
@@ -30,6 +31,7 @@ mod dispatching;
 mod group_slots;
 mod interleaving;
 mod ordering;
+mod own_read;
 mod replies;
 mod script_pipelines;
 
@@ -133,8 +135,8 @@ pub struct RequestQueue {
     slots: VecDeque<Slot>,
     /// The number of the client's requests in `slots`. Each write of a write group counts.
     requests: usize,
-    /// The limit for `requests`. The limit is normally `depth_max`. It is 0 while a login is open, because no request
-    /// may be decoded behind a login. So one comparison checks both the depth and the open login.
+    /// The limit for `requests`. The limit is normally `depth_max`. It is 0 while a login or the connection's own read
+    /// is open, because no request may be decoded behind those. So one comparison checks both the depth and the open login.
     requests_max: usize,
     /// The limit on the connection's open requests under the present load.
     depth_max: usize,

@@ -1,0 +1,70 @@
+//! Clients at a node that has not caught up since its start.
+
+use raftkv_api::access::{AccessMode, AccessReport, AccessStatus};
+use raftkv_api::{InstructionResult, RoutineResult};
+use raftkv_interthread::users::starting::ask_for_rules;
+
+use super::*;
+
+const GET: &str = "*2\r\n$3\r\nGET\r\n$1\r\nk\r\n";
+
+fn starting() -> (Node, Arc<SharedState>) {
+    let shared = Arc::new(SharedState::default());
+    let config = config(1, listener(), &[], NetLimits::default());
+    (Node::start(NetConfig { shared: Arc::clone(&shared), ..config }), shared)
+}
+
+/// The leader's answer in a cluster with this number of `changes` of the users and the prefix.
+fn rules(changes: u64) -> Reply {
+    let report = AccessReport::Status(AccessStatus { mode: AccessMode::Off, changes });
+    let (revision, returned) = (Revision(1), InstructionResult::Access(Box::new(report)));
+    let result = RoutineResult { began: revision, revision, oldest: revision, returned };
+    Reply { result: Ok(Outcome::Routine(Box::new(result))), leader: None }
+}
+
+fn answer(node: &Node, expected: &Request, reply: impl FnOnce() -> Reply) {
+    let (origin, request) = node.request();
+    assert_eq!(request, *expected);
+    node.send(ToNet::Reply { origin, ready: Moment::ZERO, reply: reply() });
+}
+
+fn assert_that_the_get_runs(node: &Node, client: &mut Client) {
+    answer(node, &Request::Get { key: "k".into(), revision: None }, || value(&"v".into()));
+    assert_eq!(client.exactly(7), b"$1\r\nv\r\n");
+}
+
+#[test]
+fn a_command_of_redis_runs_without_an_error_once_the_node_has_caught_up() {
+    let (node, shared) = starting();
+    let mut client = node.connect();
+    client.write(GET);
+    answer(&node, &ask_for_rules(), || {
+        shared.served.publish_catching_up();
+        rules(1)
+    });
+    assert_that_the_get_runs(&node, &mut client);
+}
+
+#[test]
+fn a_node_without_its_snapshot_serves_redis_only_if_the_cluster_has_no_rules() {
+    let (node, _) = starting();
+    let mut client = node.connect();
+    client.write(GET);
+    answer(&node, &ask_for_rules(), || rules(1));
+    assert!(client.line().starts_with("-ERR no_leader: this node has not caught up"));
+    assert_eq!(client.0.read(&mut [0]).unwrap(), 0);
+
+    let mut client = node.connect();
+    client.write(GET);
+    answer(&node, &ask_for_rules(), || rules(0));
+    assert_that_the_get_runs(&node, &mut client);
+}
+
+#[test]
+fn a_client_without_a_prefix_does_not_wait() {
+    let (node, _) = starting();
+    let mut client = node.connect();
+    client.write("GET k\n");
+    answer(&node, &Request::Get { key: "k".into(), revision: None }, || value(&"v".into()));
+    assert_eq!(client.line(), "v");
+}
