@@ -73,9 +73,10 @@ impl Error {
         Error::Unreachable { tried: vec![Tried { address: address.to_string(), why }] }
     }
 
-    /// The error for an answer that belongs to another kind of request.
+    /// The error for an answer that belongs to another kind of request. It names only the kind, because the answer may hold a value.
     pub(super) fn mismatched_answer(address: &str, outcome: &Outcome) -> Error {
-        let why = format!("its answer belongs to another kind of request: {outcome:?}");
+        let kind: String = format!("{outcome:?}").chars().take_while(char::is_ascii_alphanumeric).collect();
+        let why = format!("its answer belongs to another kind of request: {kind}");
         Error::BadAnswer { address: address.to_string(), why }
     }
 

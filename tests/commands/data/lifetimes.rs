@@ -45,7 +45,7 @@ fn each_kind_of_export_carries_the_time_that_a_key_has_left() {
 
     // The next export notes a changed lifetime, although no file changes.
     site.succeed("raftkv put a/brief 1; raftkv put --ttl 3h a/plain 3; raftkv export a/ --dir live");
-    site.expect("raftkv import live --yes --prefix changed/", 0, "changed/plain (1 byte), which gets a TTL");
+    site.expect("raftkv import live --yes --prefix changed/", 0, "changed/plain, which gets a TTL");
     assert_eq!(hours_left(&site, "changed/"), [None, Some(2), Some(3)]);
     site.expect("raftkv import live --prefix changed/", 0, "Nothing has changed");
 }

@@ -33,7 +33,7 @@ fn a_revert_shows_its_plan_and_then_makes_ordinary_changes() {
     write(&cluster, "PUT p/changed new\nDELETE p/deleted\nPUT p/added new\nPUT q new\n");
     let after = expect(&cluster, "export", 0);
 
-    let plan = "delete p/added\nput    p/changed \"old\"\nput    p/deleted \"old\"\n\
+    let plan = "delete p/added\nput    p/changed\nput    p/deleted\n\
                 Back to revision 4: 1 to bring back, 1 to change, 1 to delete, 0 to leave alone.\n";
     assert_has(&expect(&cluster, "revert p/ --to 4 --dry-run", 0), &[plan, "dry run"]);
     assert_has(&expect(&cluster, "revert p/ --to 4", 1), &[plan, "go on with --yes"]);
@@ -259,7 +259,7 @@ fn a_late_step_notices_a_past_deadline_and_a_changed_lifetime() {
     write(&cluster, "TTL 1h PUT p/lasting old\n");
     eventually("the lifetime is over", || client.get("twin").unwrap().is_none());
 
-    let said = objects(&expect(&cluster, "revert --resume my.plan --json", 6));
+    let said = objects(&expect(&cluster, "revert --resume my.plan --json --show-values", 6));
     let changed = said.iter().find(|line| line["left_alone"] == "changed").unwrap();
     assert_eq!((&changed["key"], &changed["old"]["value"]), (&json!("p/lasting"), &json!("old")));
     assert_eq!(said.last(), Some(&json!({ "result": { "reverted": 0, "left_alone": 2 } })));

@@ -94,7 +94,7 @@ fn no_message_repeats_a_secret() {
     let output = run(&cluster, &["client"], script);
     let said = format!("{}{}", text(&output.stdout), text(&output.stderr));
     assert!(!said.contains("hunter"), "{said}");
-    for expected in ["line 2: unknown_command ******* is not", "line 12: the condition on k", "PUTT is", "keys is"] {
+    for expected in ["line 2: unknown_command ******* is not", "line 12: IF ABSENT k", "PUTT is", "keys is"] {
         assert!(said.contains(expected), "{expected}: {said}");
     }
 }

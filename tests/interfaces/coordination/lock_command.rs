@@ -22,7 +22,8 @@ fn the_exit_status_tells_the_outcome_of_the_command() {
         ("lock --wait 0s a", "kill -KILL $$", 137, ""),
         ("lock --wait 0s a -- /nowhere", "", 127, "can't start"),
         ("lock --wait 0s a -- /", "", 126, "can't start"),
-        ("lock --wait 10ms taken", "exit 0", 6, &format!("process {} on", holder.process.id())),
+        ("lock --wait 10ms taken", "exit 0", 6, "a program has the lock"),
+        ("lock taken --holder", "", 0, &format!("process {} on", holder.process.id())),
         ("lock a", &format!("{RAFTKV} lease end $RAFTKV_LEASE"), 7, "lost"),
         ("lock a", "kill -KILL $(cut -d ' ' -f 5 /proc/$$/stat); sleep 600", 7, "somebody has killed"),
         (
@@ -55,7 +56,7 @@ fn holders_with_and_without_a_value_share_one_lock_and_others_see_who_has_it() {
     let mut holder = Running::start(&cluster, "lock a --value one:80", "read line");
     observer.talk.hear("one:80");
     let (status, said) = run("lock a --wait 0s -- true");
-    assert!(status == Some(6) && said.contains("one:80 has the lock"), "{said}");
+    assert!(status == Some(6) && said.contains("a program has the lock") && !said.contains("one:80"), "{said}");
     assert!(run("lock a --holder --json").1.contains(r#""value":"one:80""#));
     holder.talk.say("end");
     observer.talk.hear("(nil)");

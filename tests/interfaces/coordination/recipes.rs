@@ -171,7 +171,7 @@ fn the_recipe_and_a_program_in_rust_share_one_election() {
     let site = site("scheduler", "echo leading; read line");
     let mut client = site.cluster.client();
     let leadership = client.elect("scheduler", "10.0.0.9:80", Duration::from_secs(600)).unwrap();
-    site.expect(&campaign.replace(" -- ", " --wait 0s -- "), 6, "10.0.0.9:80 has the leadership");
+    site.expect(&campaign.replace(" -- ", " --wait 0s -- "), 6, "a program has the leadership");
     let mut observer = Running::start_line(&site.cluster, observe);
     observer.talk.hear("10.0.0.9:80");
 

@@ -75,7 +75,7 @@ fn commands_print_results_and_explain_unmet_conditions() {
         ("put --if-absent k one", "", 0, "OK\n", ""),
         ("put --if-absent k two", "", 6, "(unmet)\n", "IF ABSENT k does not hold: the key has revision 1"),
         ("put --if-revision 1 --if-version 1 k two", "", 0, "OK\n", ""),
-        ("delete --if-value one k", "", 6, "(unmet)\n", "the value \"two\""),
+        ("delete --if-value one k", "", 6, "(unmet)\n", "IF VALUE ... k does not hold: the key has revision 2"),
         ("get --revision 1 k", "", 0, "one\n", ""),
         ("get --revision 9 k", "", 1, "", "revision_future"),
         (&once, "", 0, "-5\n", ""),

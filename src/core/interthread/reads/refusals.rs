@@ -1,11 +1,13 @@
 //! The sentences for the errors of the store. Reads and writes share them. Pure.
+//!
+//! No sentence shows a stored value, because clients write errors into their logs.
 
 use raftkv_api::quoting::{Quotes, key_text};
 use raftkv_api::{Error, ErrorCode, Outcome, RoutineResult, Watch};
 use raftkv_auth::{ExceededQuota, QuotaBound};
 use raftkv_base::limits::{
-    COMPARED_BYTES_PER_KEY, COMPARED_KEYS_MAX, LEASES_MAX, NUMBER_BYTES_MAX, ROUTINE_ANSWER_BYTES_MAX,
-    ROUTINE_STORED_BYTES_MAX, TRANSACTION_ANSWER_BYTES_MAX, TRANSACTION_KEYS_MAX, TRANSACTION_REPLACED_BYTES_MAX,
+    COMPARED_BYTES_PER_KEY, COMPARED_KEYS_MAX, LEASES_MAX, ROUTINE_ANSWER_BYTES_MAX, ROUTINE_STORED_BYTES_MAX,
+    TRANSACTION_ANSWER_BYTES_MAX, TRANSACTION_KEYS_MAX, TRANSACTION_REPLACED_BYTES_MAX,
 };
 use raftkv_base::{Revision, mebibytes};
 use raftkv_kv::{RevisionError, RoutineError, TransactionError};
@@ -45,16 +47,14 @@ pub fn routine_error(error: RoutineError) -> Error {
 
 pub fn transaction_error(refusal: &TransactionError) -> Error {
     let (code, what, way_out) = match refusal {
-        TransactionError::NotANumber { key, value_start } => {
-            let (key, value) = (key_text(key, Quotes::IfNeeded), key_text(value_start, Quotes::Always));
-            let more = if value_start.len() > NUMBER_BYTES_MAX { "..." } else { "" };
-            let what = format!("the key {key} has the value {value}{more}, which is no whole number of 64 bits");
+        TransactionError::NotANumber { key, .. } => {
+            let what =
+                format!("the value of the key {} is no whole number of 64 bits", key_text(key, Quotes::IfNeeded));
             (ErrorCode::NotANumber, what, "store a number there, or delete the key")
         }
-        TransactionError::Overflow { key, number, amount } => {
+        TransactionError::Overflow { key, amount, .. } => {
             let (key, least, most) = (key_text(key, Quotes::IfNeeded), i64::MIN, i64::MAX);
-            let what =
-                format!("the key {key} has the value {number}, and adding {amount} leaves the range {least} to {most}");
+            let what = format!("adding {amount} to the key {key} leaves the range {least} to {most}");
             (ErrorCode::Overflow, what, "add less, or reset the counter")
         }
         TransactionError::TooManyKeys => {

@@ -24,6 +24,7 @@ use crate::arguments::client::{TransferArgs, time_within};
 use crate::input::interrupt::Interrupt;
 use crate::keys::single::bytes;
 use crate::output::print_error;
+use crate::output::values::Values;
 
 /// The command gets SIGTERM this fraction of the time to live before SIGKILL, and SIGKILL half of that before the lease ends.
 const GRACES_PER_TTL: u32 = 10;
@@ -217,8 +218,13 @@ fn acquire(args: &CandidateArgs, claim: Claim, queue: &LockQueue, interrupt: &In
 }
 
 fn describe_holder(Candidate { value, lease, .. }: &Candidate, claim: Claim) -> String {
-    let name = if value.is_empty() { "a program".into() } else { String::from_utf8_lossy(value) };
-    format!("{name} has the {claim}, with lease {lease}")
+    if value.is_empty() {
+        return format!("a program has the {claim}, with lease {lease}");
+    }
+    match Values::in_messages() {
+        Values::Shown => format!("{} has the {claim}, with lease {lease}", String::from_utf8_lossy(value)),
+        Values::Hidden => format!("a program has the {claim}, with lease {lease}; --holder names it"),
+    }
 }
 
 fn run_command(args: &CandidateArgs, lock: &Lock, supervisor: Supervisor<'_>) -> CommandEnd {

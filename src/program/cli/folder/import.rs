@@ -9,12 +9,13 @@ use raftkv_base::{Revision, counted};
 use raftkv_client::Client;
 
 use super::import_plan::{ImportPlan, OtherKeys};
-use super::import_report::{Values, print_plan, print_result};
+use super::import_report::{print_plan, print_result};
 use super::source_files::SourceFile;
 use super::{check_prefix, source_files};
 use crate::Exit;
 use crate::failure::Failure;
 use crate::input::confirmation;
+use crate::output::values::ValuesArgs;
 
 /// How often an import reads a folder that changes meanwhile.
 const READINGS_MAX: usize = 3;
@@ -33,14 +34,13 @@ pub struct FolderImportArgs {
     #[arg(short, long, requires = "file")]
     yes: bool,
 
-    /// With a directory: name the keys that differ, but show no values, which may be secrets
-    #[arg(long, requires = "file")]
-    hide_values: bool,
+    #[command(flatten)]
+    values: ValuesArgs,
 }
 
 impl FolderImportArgs {
     pub fn is_given(&self) -> bool {
-        self.delete || self.dry_run || self.yes || self.hide_values
+        self.delete || self.dry_run || self.yes || self.values.is_given()
     }
 }
 
@@ -56,8 +56,7 @@ impl FolderImport<'_> {
         self.check_arguments()?;
         let plan = self.plan(client)?;
         let keys = plan.differences.len();
-        let values = if self.options.hide_values { Values::Hidden } else { Values::Shown };
-        let printed = print_plan(&plan, values, self.json);
+        let printed = print_plan(&plan, self.options.values.in_plan(), self.json);
         if printed != Exit::Done {
             return Ok(printed);
         }
@@ -76,7 +75,7 @@ impl FolderImport<'_> {
         if !self.folder.metadata().map_err(|error| source_files::unusable(self.folder, error))?.is_dir() {
             let name = self.folder.display();
             return Err(Failure::usage(format!(
-                "{name} is a file; --delete, --dry-run, --hide-values and --yes need a folder"
+                "{name} is a file; --delete, --dry-run, --show-values, --hide-values and --yes need a folder"
             )));
         }
         // An unset variable in a script gives an empty prefix, or only its slashes.

@@ -10,19 +10,13 @@ use similar::TextDiff;
 
 use super::import_plan::ImportPlan;
 use super::shown;
+use crate::output::values::Values;
 use crate::output::{emit, emit_json, readable};
 use crate::past::diff::{Counts, difference_json};
 use crate::{Exit, output};
 
 /// After this time, the comparison of two texts settles for a longer list of changed lines.
 const LINE_COMPARISON_MAX: Duration = Duration::from_millis(200);
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Values {
-    Shown,
-    /// The plan shows neither a value nor its length.
-    Hidden,
-}
 
 pub fn print_plan(plan: &ImportPlan, values: Values, json: bool) -> Exit {
     let mut counts = Counts::default();

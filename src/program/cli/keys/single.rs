@@ -21,6 +21,7 @@ use super::trace::TraceArgs;
 use super::write_args::{ConditionArgs, OnceArgs};
 use crate::arguments::client::{ReadArgs, ServerArgs, lease_id, time_within};
 use crate::input::typed_lines::{Discard, TypedLines};
+use crate::output::values::Values;
 use crate::output::{Format, emit, placeholder, print_error, results};
 use crate::{Exit, output};
 
@@ -265,7 +266,7 @@ fn send(
 }
 
 fn print_written(request: &Request, outcome: Outcome, form: LineForm, format: Format) -> Exit {
-    let unmet = results::why_unmet(request, &outcome);
+    let unmet = results::why_unmet(request, &outcome, Values::in_messages());
     let answer = match (form, format) {
         (LineForm::Plain, Format::Text) => placeholder::single_outcome(outcome, format),
         _ => results::answer(request, outcome, form, format),

@@ -15,6 +15,7 @@ use crate::arguments::client::ServerArgs;
 use crate::input::lines::{Lines, Next, Wait};
 use crate::input::typed_lines::{Discard, TypedLines};
 use crate::output::{emit, emit_json, print_error};
+use crate::prompt::secrets::{LineContext, masked_message};
 use raftkv_args::invisible::Invisible;
 
 /// Runs the transaction on standard input: conditions, operations, ELSE, other operations
@@ -105,8 +106,10 @@ impl TransactionText {
             return Err(Error::new(ErrorCode::UnknownCommand, advice));
         }
         raftkv_wire::check_options(line)?;
-        let Some(invisible) = Invisible::in_line(number, line) else { return self.take(line) };
-        self.take(line).map_err(|error| invisible.add_to(error))?;
+        let masked = |error: Error| Error::new(error.code, masked_message(line, LineContext::InTransaction, &error));
+        let taken = self.take(line).map_err(masked);
+        let Some(invisible) = Invisible::in_line(number, line) else { return taken };
+        taken.map_err(|error| invisible.add_to(error))?;
         invisible.warn_once();
         Ok(())
     }

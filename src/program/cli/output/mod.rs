@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `results` | prints the results of transactions, scans, leases and watches |
 //! | `placeholder` | keeps `(nil)` and `(empty)` out of pipes |
+//! | `values` | keeps the values that nobody has asked for out of pipes |
 //! | `readable` | sizes, durations and dates, for a terminal and for a pipe |
 //! | `table` | aligns the columns of tables |
 //! | `progress` | shows the progress of long commands |
@@ -19,6 +20,7 @@ pub(crate) mod progress;
 pub(crate) mod readable;
 pub(crate) mod results;
 pub(crate) mod table;
+pub(crate) mod values;
 
 use std::io::{self, ErrorKind, Write};
 use std::ops::ControlFlow;

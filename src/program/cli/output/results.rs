@@ -11,11 +11,16 @@ use raftkv_wire::LineForm;
 use serde_json::json;
 
 use super::Format;
+use super::values::Values;
 
 /// The sentence about the condition that did not hold, if there is one.
-pub fn why_unmet(request: &Request, outcome: &Outcome) -> Option<String> {
+pub fn why_unmet(request: &Request, outcome: &Outcome, values: Values) -> Option<String> {
     let Outcome::Transaction(result) = outcome else { return None };
-    Some(raftkv_wire::describe_unmet(request.describe().transaction()?, result.unmet.as_ref()?))
+    let describe = match values {
+        Values::Shown => raftkv_wire::describe_unmet_with_values,
+        Values::Hidden => raftkv_wire::describe_unmet,
+    };
+    Some(describe(request.describe().transaction()?, result.unmet.as_ref()?))
 }
 
 /// Formats the answer to `request`.
@@ -24,7 +29,7 @@ pub fn answer(request: &Request, outcome: Outcome, form: LineForm, format: Forma
     match (&outcome, format, form) {
         (Outcome::Transaction(result), Format::Json, _) => {
             let mut object = transaction_json(result, form);
-            if let Some(why) = why_unmet(request, &outcome) {
+            if let Some(why) = why_unmet(request, &outcome, Values::Hidden) {
                 object["unmet"]["message"] = json!(why);
             }
             super::line(&mut out, &object);

@@ -14,13 +14,13 @@ use raftkv_client::{Client, Error, Page};
 use raftkv_wire::{LineCommand, LineForm, LineReader};
 use serde_json::json;
 
-use super::secrets;
 use crate::cluster::status::{headline, quorum, storage};
 use crate::cluster::{scrub, snapshot, status};
 use crate::coordination::watch;
 use crate::keys::deleted_range::DeletedRange;
 use crate::keys::trace;
 use crate::output::readable::Style;
+use crate::output::values::Values;
 use crate::output::{Format, print_error, results};
 use crate::past::history::VersionListing;
 use crate::{Exit, VERSION, output};
@@ -159,11 +159,8 @@ impl Printer {
             Ok(outcome) => outcome,
             Err(error) => return self.fail(&error, out),
         };
-        let unmet = match self.line {
-            _ if self.format == Format::Json => None,
-            Some(line) => secrets::why_unmet(request, &outcome).map(|why| format!("line {line}: {why}")),
-            None => results::why_unmet(request, &outcome),
-        };
+        let unmet =
+            results::why_unmet(request, &outcome, Values::in_messages()).filter(|_| self.format != Format::Json);
         if let Some(deleted) = DeletedRange::new(request, &outcome)
             && self.largest_delete.as_ref().is_none_or(|largest| largest.count() < deleted.count())
         {
@@ -172,7 +169,8 @@ impl Printer {
         out.write_all(&results::answer(request, outcome, form, self.format))?;
         if let Some(why) = unmet {
             out.flush()?;
-            print_error(&why);
+            let place = self.line.map(|line| format!("line {line}: ")).unwrap_or_default();
+            print_error(&format!("{place}{why}"));
         }
         Ok(())
     }

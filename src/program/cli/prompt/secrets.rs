@@ -3,7 +3,7 @@
 //! A file of passwords may be run by mistake, and a faulty line may hold a value. So a message names the line's number, and
 //! shows stars in place of the line's words.
 
-use raftkv_api::{Error, Found, Outcome, Request};
+use raftkv_api::Error;
 use raftkv_wire::LineReader;
 
 /// A message quotes only words from the beginning of a line.
@@ -80,21 +80,4 @@ fn message_of(line: &[u8], context: LineContext) -> Option<String> {
 
 fn differs_by_stars(masked: &str, message: &str) -> bool {
     masked.len() == message.len() && masked.bytes().zip(message.bytes()).all(|(new, old)| new == old || new == b'*')
-}
-
-/// The sentence about the condition that did not hold. It shows neither the expected value nor the stored one.
-pub fn why_unmet(request: &Request, outcome: &Outcome) -> Option<String> {
-    let Outcome::Transaction(result) = outcome else { return None };
-    let unmet = result.unmet.as_ref()?;
-    let key = &request.describe().transaction()?.conditions.get(unmet.condition)?.key;
-    let state = match &unmet.found {
-        Some(Found { create_revision, mod_revision, version, .. }) => {
-            format!("has revision {mod_revision}, version {version} and create revision {create_revision}")
-        }
-        None => "is absent".to_string(),
-    };
-    Some(format!(
-        "the condition on {} does not hold: the key {state}",
-        raftkv_wire::sentence(&String::from_utf8_lossy(key))
-    ))
 }

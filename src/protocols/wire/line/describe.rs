@@ -10,25 +10,42 @@ use super::ordered_values::NumericOperand;
 use super::ranges::verb_of;
 use raftkv_api::quoting::{Quotes, key_text, write_value};
 
-/// The sentence for a condition that did not hold. It names the state of the key.
+/// How a condition's text shows the value with which it compares.
+#[derive(Clone, Copy)]
+enum Operand {
+    Whole,
+    Start,
+    Hidden,
+}
+
+/// The sentence for a condition that did not hold. It names the state of the key. It shows neither the expected value nor the
+/// stored one, because messages end up in logs.
 pub fn describe_unmet(transaction: &Transaction, unmet: &Unmet) -> String {
+    unmet_text(transaction, unmet, Operand::Hidden)
+}
+
+/// Like [`describe_unmet`], with the beginnings of both values. It is for a person at a terminal.
+pub fn describe_unmet_with_values(transaction: &Transaction, unmet: &Unmet) -> String {
+    let text = unmet_text(transaction, unmet, Operand::Start);
+    let Some(found) = &unmet.found else { return text };
+    format!("{text}; its value is {}", value_start(&found.value, unmet.value_bytes))
+}
+
+fn unmet_text(transaction: &Transaction, unmet: &Unmet, operand: Operand) -> String {
     let condition = transaction.conditions.get(unmet.condition);
-    let condition =
-        condition.map_or("a condition".to_string(), |condition| condition_text(condition, UNMET_VALUE_BYTES_MAX));
-    let Some(Found { value, create_revision, mod_revision, version }) = &unmet.found else {
+    let condition = condition.map_or("a condition".to_string(), |condition| condition_text(condition, operand));
+    let Some(Found { create_revision, mod_revision, version, .. }) = &unmet.found else {
         return format!("{condition} does not hold: the key is absent");
     };
     format!(
-        "{condition} does not hold: the key has revision {mod_revision}, version {version}, create revision \
-         {create_revision} and the value {}",
-        value_start(value, unmet.value_bytes)
+        "{condition} does not hold: the key has revision {mod_revision}, version {version} and create revision {create_revision}"
     )
 }
 
 /// The lines between `TXN` and `COMMIT`.
 pub fn describe_transaction(transaction: &Transaction) -> impl Iterator<Item = String> {
     let Transaction { conditions, then, otherwise, .. } = transaction;
-    let conditions = conditions.iter().map(|condition| condition_text(condition, usize::MAX));
+    let conditions = conditions.iter().map(|condition| condition_text(condition, Operand::Whole));
     let between = (!otherwise.is_empty()).then(|| "ELSE".to_string());
     conditions.chain(then.iter().map(action_text)).chain(between).chain(otherwise.iter().map(action_text))
 }
@@ -51,13 +68,18 @@ fn word(key: &[u8]) -> String {
     key_text(key, Quotes::IfNeeded)
 }
 
-fn condition_text(Condition { key, expected }: &Condition, value_bytes_max: usize) -> String {
+fn condition_text(Condition { key, expected }: &Condition, shown: Operand) -> String {
     let (subject, how, operand) = match expected.view() {
         ExpectedView::Exists => return format!("IF EXISTS {}", word(key)),
         ExpectedView::Absent => return format!("IF ABSENT {}", word(key)),
         ExpectedView::Value(how, value) => {
             let subject = if NumericOperand::find(expected).is_some() { "BYTES" } else { "VALUE" };
-            (subject, how, value_start(&value[..value.len().min(value_bytes_max)], value.len()))
+            let operand = match shown {
+                Operand::Whole => value_start(value, value.len()),
+                Operand::Start => value_start(&value[..value.len().min(UNMET_VALUE_BYTES_MAX)], value.len()),
+                Operand::Hidden => "...".to_string(),
+            };
+            (subject, how, operand)
         }
         ExpectedView::Version(how, version) => ("VERSION", how, version.to_string()),
         ExpectedView::Revision(how, revision) => ("REVISION", how, revision.to_string()),

@@ -42,7 +42,7 @@ mod words;
 
 pub use blocking::{blocks_writes, is_etcdctl_comparison};
 pub use commands::{HELP, LineCommand, looks_like_http, parse_line, write_put};
-pub use describe::{describe_lease, describe_transaction, describe_unmet};
+pub use describe::{describe_lease, describe_transaction, describe_unmet, describe_unmet_with_values};
 pub use encoding::{BYTE_ORDER_MARK, check_returns, looks_wide, too_wide, without_mark};
 pub use foreign::{Alternative, about_hexadecimal_lease, instead_of};
 pub use front::without_modifiers;

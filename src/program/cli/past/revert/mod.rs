@@ -24,6 +24,7 @@ use crate::backup::key_args::KeyArgs;
 use crate::input::confirmation;
 use crate::output::print_error;
 use crate::output::progress::Progress;
+use crate::output::values::ValuesArgs;
 use crate::when::When;
 
 /// Puts the keys below a prefix back as they were at a moment
@@ -80,6 +81,9 @@ pub struct RevertArgs {
     #[arg(long, conflicts_with = "plan")]
     dry_run: bool,
 
+    #[command(flatten)]
+    values: ValuesArgs,
+
     /// Ask no question
     #[arg(short, long)]
     yes: bool,
@@ -100,7 +104,8 @@ pub struct RevertArgs {
 pub fn run(args: RevertArgs) -> Exit {
     let old = args.resume.is_none().then(|| OldState::open(args.to, args.from_backup.as_deref(), &args.keys));
     run_interruptible(old.transpose(), args.json, |old, interrupt| {
-        let mut report = RevertReport::new(args.json, if args.dry_run { Listed::All } else { Listed::First });
+        let listed = if args.dry_run { Listed::All } else { Listed::First };
+        let mut report = RevertReport::new(args.json, listed, args.values.in_plan());
         let mut client = args.servers.client(interrupt);
         let done = match (old, &args.resume) {
             (Some(old), _) => revert(&args, old, &mut client, &mut report),

@@ -9,6 +9,7 @@ use serde_json::json;
 
 use crate::output::emit_part;
 use crate::output::progress::Progress;
+use crate::output::values::Values;
 use crate::past::comparison::StateComparison;
 use crate::past::diff::{Counts, PART_BYTES, state_json};
 use crate::past::steps::Obstacle;
@@ -28,6 +29,7 @@ pub enum Listed {
 pub struct RevertReport {
     json: bool,
     listed: Listed,
+    values: Values,
     /// The lines that are not printed yet.
     lines: BytesMut,
     /// The changes that the steps undo.
@@ -37,9 +39,17 @@ pub struct RevertReport {
 }
 
 impl RevertReport {
-    pub fn new(json: bool, listed: Listed) -> RevertReport {
+    pub fn new(json: bool, listed: Listed, values: Values) -> RevertReport {
         let planning = Progress::new("planning");
-        RevertReport { json, listed, lines: BytesMut::new(), undone: Counts::default(), left_alone: 0, planning }
+        RevertReport {
+            json,
+            listed,
+            values,
+            lines: BytesMut::new(),
+            undone: Counts::default(),
+            left_alone: 0,
+            planning,
+        }
     }
 
     pub fn steps(&self) -> u64 {
@@ -55,10 +65,8 @@ impl RevertReport {
         let Difference { key, old, .. } = difference;
         if self.json {
             let step = if old.is_some() { "put" } else { "delete" };
-            output::line(
-                &mut self.lines,
-                &json!({ "step": step, "key": bytes_json(key), "old": old.as_ref().map(state_json) }),
-            );
+            let old = old.as_ref().map(|old| self.old_json(old));
+            output::line(&mut self.lines, &json!({ "step": step, "key": bytes_json(key), "old": old }));
         } else if self.listed == Listed::All || self.steps() <= FIRST_STEPS {
             self.write_step(key, old.as_ref());
         }
@@ -70,23 +78,40 @@ impl RevertReport {
     fn write_step(&mut self, key: &[u8], old: Option<&KeyState>) {
         let key = key_text(key, Quotes::IfNeeded);
         let Some(KeyState { value, expiry }) = old else { return self.line(&format!("delete {key}")) };
-        let cut = if self.listed == Listed::All { value.len() } else { value.len().min(SHOWN_VALUE_BYTES_MAX) };
-        let rest = if cut < value.len() { format!("... ({} bytes)", value.len()) } else { String::new() };
         let expiry = match expiry {
             PastExpiry::Never => String::new(),
             PastExpiry::DeadlineMs(_) => ", for the rest of its lifetime".to_string(),
             PastExpiry::Lease(id) => format!(", with lease {id}"),
         };
-        self.line(&format!("put    {key} {}{rest}{expiry}", key_text(&value[..cut], Quotes::Always)));
+        self.line(&format!("put    {key}{}{expiry}", self.value_text(value)));
+    }
+
+    /// The text after the key of a put.
+    fn value_text(&self, value: &[u8]) -> String {
+        if self.values == Values::Hidden {
+            return String::new();
+        }
+        let cut = if self.listed == Listed::All { value.len() } else { value.len().min(SHOWN_VALUE_BYTES_MAX) };
+        let rest = if cut < value.len() { format!("... ({} bytes)", value.len()) } else { String::new() };
+        format!(" {}{rest}", key_text(&value[..cut], Quotes::Always))
+    }
+
+    fn old_json(&self, old: &KeyState) -> serde_json::Value {
+        let mut state = state_json(old);
+        if self.values == Values::Hidden {
+            state.as_object_mut().expect("a state is an object").remove("value");
+        }
+        state
     }
 
     pub fn leave_alone(&mut self, key: &[u8], old: Option<&KeyState>, obstacle: Obstacle) {
         self.left_alone += 1;
         let (reason, sentence) = obstacle.describe();
         if self.json {
+            let old = old.map(|old| self.old_json(old));
             output::line(
                 &mut self.lines,
-                &json!({ "left_alone": reason, "key": bytes_json(key), "old": old.map(state_json), "message": sentence }),
+                &json!({ "left_alone": reason, "key": bytes_json(key), "old": old, "message": sentence }),
             );
         } else {
             self.line(&format!("leave  {}: {sentence}", key_text(key, Quotes::IfNeeded)));
