@@ -18,6 +18,8 @@ const DEFAULT_PORT: u16 = 5001;
 /// URL schemes for plain connections, and for encrypted ones.
 const PLAIN_SCHEMES: [&str; 8] = ["raftkv", "http", "tcp", "redis", "valkey", "etcd", "consul", "memcached"];
 const ENCRYPTED_SCHEMES: [&str; 6] = ["https", "rediss", "valkeys", "tls", "ssl", "raftkvs"];
+/// The ends of the parameters with which URLs and connection strings give a secret.
+const SECRET_PARAMETERS: [&str; 6] = ["password=", "pass=", "pwd=", "auth=", "token=", "secret="];
 /// Longest host name in the domain name system, in bytes, written with dots (RFC 1035, section 2.3.4).
 const HOST_BYTES_MAX: usize = 253;
 
@@ -83,6 +85,7 @@ impl FromStr for Address {
 
 /// Returns the address, and whether `text` names a port. Without one, the port is [`DEFAULT_PORT`].
 fn parse(text: &str) -> Result<(Address, bool), String> {
+    refuse_password(text)?;
     let authority = without_url(text.trim())?;
     if authority.contains(',') {
         return Err("only one address is allowed here, and this is a list".to_string());
@@ -113,10 +116,6 @@ fn without_url(text: &str) -> Result<&str, String> {
         }
     }
     let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
-    if authority.contains('@') {
-        return Err("an address takes no user and password; leave out everything up to the @, and log in with --user"
-            .to_string());
-    }
     if !path.trim_matches('/').is_empty() {
         let path = raftkv_wire::sentence(path);
         return Err(format!("a node has no paths and no numbered databases; leave out {path}"));
@@ -202,6 +201,7 @@ impl FromStr for Servers {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Servers, String> {
+        refuse_password(text)?;
         let parts: Vec<&str> =
             text.split(|c: char| c == ',' || c.is_whitespace()).filter(|part| !part.is_empty()).collect();
         if parts.is_empty() {
@@ -212,19 +212,51 @@ impl FromStr for Servers {
             match parse(part) {
                 Ok((address, _)) => servers.push(address),
                 Err(why) if parts.len() == 1 => return Err(why),
-                Err(why) => return Err(format!("in '{}', {why}", raftkv_wire::sentence(&without_password(part)))),
+                Err(why) => return Err(format!("in '{}', {why}", raftkv_wire::sentence(part))),
             }
         }
         Ok(Servers(servers))
     }
 }
 
-/// Removes the user and the password from a URL, so that error messages don't show them.
-pub fn without_password(server: &str) -> String {
-    match (server.find("://"), server.rfind('@')) {
-        (Some(scheme), Some(host)) if scheme < host => format!("{}...{}", &server[..scheme + 3], &server[host..]),
-        _ => server.to_string(),
+/// Call this before `text` is split. A password may contain any separator, and the error about a part would quote that part.
+pub fn refuse_password(text: &str) -> Result<(), String> {
+    let way_out = if text.contains('@') {
+        "leave out everything up to the @"
+    } else if secret_parameter_end(text).is_some() {
+        "write only HOST:PORT"
+    } else {
+        return Ok(());
+    };
+    Err(format!("an address takes no user and password; {way_out}, and log in with --user"))
+}
+
+/// Whether [`without_password`] hides a part of `text`.
+pub fn has_password(text: &str) -> bool {
+    without_password(text) != text
+}
+
+/// Replaces the user and the password with dots, so that a message can quote `text`. It may be an address, a list of addresses,
+/// or any argument. A password may contain any character, so the dots reach to the last `@`, or from a parameter to the end.
+pub fn without_password(text: &str) -> String {
+    // Without a colon before it, the @ belongs to a date, a mail address or a user's name.
+    let host = text.rfind('@').filter(|at| text[..*at].contains(':'));
+    match (host, secret_parameter_end(text)) {
+        (None, None) => text.to_string(),
+        (None, Some(end)) => format!("{}...", &text[..end]),
+        (Some(host), None) => {
+            let before_first_host = text.split('@').next().expect("a split has a part");
+            let user = before_first_host.find("://").map_or(0, |at| at + "://".len());
+            format!("{}...{}", &text[..user], &text[host..])
+        }
+        (Some(_), Some(_)) => "...@...".to_string(),
     }
+}
+
+/// The position after the `=` of the first parameter with a secret.
+fn secret_parameter_end(text: &str) -> Option<usize> {
+    let text = text.to_ascii_lowercase();
+    SECRET_PARAMETERS.iter().filter_map(|name| Some(text.find(name)? + name.len())).min()
 }
 
 /// A member of the cluster, as `--peer` names it.
@@ -245,6 +277,7 @@ impl FromStr for Peer {
 
     fn from_str(text: &str) -> Result<Peer, String> {
         const FORM: &str = "write ID=HOST:PORT, as in 2=localhost:5002";
+        refuse_password(text)?;
         let (id, address) = text.split_once(['=', ':']).ok_or_else(|| format!("it is not a peer; {FORM}"))?;
         if address.contains(',') {
             return Err("it names several peers; give each its own --peer".to_string());
@@ -325,6 +358,27 @@ mod tests {
             let error = other.parse::<Address>().unwrap_err();
             assert!(error.contains(says), "{other}: {error}");
         }
+    }
+
+    #[test]
+    fn no_error_and_no_quotation_has_a_part_of_a_password() {
+        for separator in ["", "/", ",", " ", "?", "#", "@", ":", "="] {
+            let password = format!("first{separator}second");
+            for text in [
+                format!("redis://:{password}@a:1"),
+                format!("ada:{password}@a:1"),
+                format!("b:2,rediss://ada:{password}@a:1/0"),
+                format!("redis://a:1?Password={password}"),
+                format!("a:1,password={password}"),
+            ] {
+                let errors = [text.parse::<Servers>().err(), text.parse::<Address>().err(), text.parse::<Peer>().err()];
+                assert!(errors.iter().all(|why| why.as_ref().unwrap().contains("no user and password")), "{text}");
+                let shown = without_password(&text);
+                assert!(!shown.contains("first") && !shown.contains("second"), "{shown}");
+            }
+        }
+        assert_eq!(without_password("b:2,redis://ada:secret@a:1"), "b:2,redis://...@a:1");
+        assert!(!has_password("@1798133400") && !has_password("users/ada@example.org"));
     }
 
     #[test]

@@ -40,7 +40,7 @@ pub struct ServerArgs {
 #[derive(Args, Clone, Debug)]
 pub struct ServerList {
     /// Nodes to ask, separated by commas. One is enough, because each node names the others. The default port is 5001
-    #[arg(long = "server", value_name = "HOST:PORT,...", env = SERVERS_VARIABLE)]
+    #[arg(long = "server", value_name = "HOST:PORT,...", env = SERVERS_VARIABLE, hide_env_values = true)]
     #[arg(default_value = "127.0.0.1:5001", value_parser = servers)]
     pub servers: Vec<Servers>,
 

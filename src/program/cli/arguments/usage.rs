@@ -7,7 +7,7 @@ use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgMatches, Command, Error};
 use log::Level;
-use raftkv_args::addresses::without_password;
+use raftkv_args::addresses::{has_password, without_password};
 use raftkv_wire::Alternative;
 
 use super::{pasted, similar, variables};
@@ -38,10 +38,12 @@ pub fn parse(mut command: Command, arguments: Vec<OsString>) -> (ArgMatches, Sou
     let matches = match command.try_get_matches_from_mut(&rewritten) {
         Ok(matches) => matches,
         Err(error) if is_help(&error) => exit_with_help(&mut command, &rewritten),
-        Err(mut error) => {
-            if error.use_stderr() {
-                explain(&mut command, &mut error, &arguments, &rewritten);
-            }
+        Err(error) if !error.use_stderr() => exit_with(&error),
+        Err(error) => {
+            // The error and its tips may quote any part of an argument. So they come from arguments without passwords.
+            let [typed, parsed] = [&arguments, &rewritten].map(|arguments| without_passwords(arguments));
+            let mut error = command.try_get_matches_from_mut(&parsed).err().unwrap_or(error);
+            explain(&mut command, &mut error, &typed, &parsed);
             exit_with(&error)
         }
     };
@@ -52,13 +54,23 @@ pub fn parse(mut command: Command, arguments: Vec<OsString>) -> (ArgMatches, Sou
     (matches, sources)
 }
 
+fn without_passwords(arguments: &[OsString]) -> Vec<OsString> {
+    let hide = |argument: &OsString| {
+        let word = argument.to_string_lossy();
+        let name_end = word.find('=').filter(|_| word.starts_with("--")).map_or(0, |at| at + 1);
+        let (name, value) = word.split_at(name_end);
+        if has_password(value) { format!("{name}{}", without_password(value)).into() } else { argument.clone() }
+    };
+    arguments.iter().map(hide).collect()
+}
+
 /// The arguments as text, without the program's name.
 fn words(arguments: &[OsString]) -> Vec<String> {
     arguments.iter().skip(1).map(|argument| argument.to_string_lossy().into_owned()).collect()
 }
 
 fn exit_with_help(command: &mut Command, arguments: &[OsString]) -> ! {
-    let words = words(arguments);
+    let words = words(&without_passwords(arguments));
     // The help and its exit status 0 would let a script believe that its write is done.
     if has_h_only_inside_word(&words) {
         let message = "an argument begins with a dash, and is no option; only a plain -h or --help asks for help\n\n  \
@@ -246,12 +258,12 @@ fn show_usage(command: &mut Command, error: &mut Error, arguments: &[OsString]) 
     }
 }
 
-/// Removes passwords of servers from the error message, and makes invisible characters visible.
+/// Removes a password from the refused value, which may come from a variable. Also makes invisible characters visible.
 fn hide_secrets(error: &mut Error) {
     let Some(value) = text(error, ContextKind::InvalidValue) else { return };
-    let hidden = value.split(',').map(without_password);
-    let shown = raftkv_wire::sentence(&hidden.collect::<Vec<_>>().join(","));
-    error.insert(ContextKind::InvalidValue, ContextValue::String(shown));
+    // A user may take a switch such as --passphrase for an option with a value.
+    let shown = if error.kind() == ErrorKind::TooManyValues { "...".to_string() } else { without_password(value) };
+    error.insert(ContextKind::InvalidValue, ContextValue::String(raftkv_wire::sentence(&shown)));
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::net::{Shutdown, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 use clap::Args;
+use raftkv_args::addresses::refuse_password;
 use serde_json::Value;
 
 use crate::Exit;
@@ -22,12 +23,16 @@ Example:
 Exit status: 0 ready, 1 not ready, 3 no answer. See /ready in raftkv manual monitoring.")]
 pub struct ReadyArgs {
     /// The address of the node's HTTP port, as in its option --http
-    #[arg(value_name = "HOST:PORT")]
+    #[arg(value_name = "HOST:PORT", value_parser = address)]
     http: String,
 
     /// Time limit for connecting, and for the answer, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 5000, value_parser = Unit::MS.within(1..=3_600_000))]
     timeout_ms: u64,
+}
+
+fn address(text: &str) -> Result<String, String> {
+    refuse_password(text).map(|()| text.to_string())
 }
 
 pub fn run(ReadyArgs { http, timeout_ms }: &ReadyArgs) -> Exit {

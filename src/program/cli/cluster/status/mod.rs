@@ -130,7 +130,7 @@ pub struct StatusArgs {
     #[arg(long, requires = "safe_to_stop", conflicts_with_all = ["wait", "latency"])]
     while_needed: bool,
     /// With --while-needed: first pause for this long, in milliseconds, so that a load balancer can drop the node
-    #[arg(long, value_name = "MS", env = "RAFTKV_STOP_PAUSE_MS", default_value_t = 0)]
+    #[arg(long, value_name = "MS", env = "RAFTKV_STOP_PAUSE_MS", hide_env_values = true, default_value_t = 0)]
     #[arg(value_parser = Unit::MS.within(0..=3_600_000), allow_negative_numbers = true)]
     stop_pause_ms: u64,
 }

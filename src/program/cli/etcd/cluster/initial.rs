@@ -20,10 +20,11 @@ pub struct InitialCluster<'a> {
 impl<'a> InitialCluster<'a> {
     pub fn parse(flags: &'a Flags) -> Result<InitialCluster<'a>, String> {
         let mut members: BTreeMap<&str, MemberProfile> = BTreeMap::new();
+        let refusal = |why| format!("--initial-cluster: {}", values::safe_reason(flags.text("initial-cluster"), why));
         for entry in flags.list("initial-cluster") {
             let (name, url) =
-                entry.split_once('=').ok_or_else(|| format!("--initial-cluster has {entry:?}; write NAME=URL"))?;
-            let url = values::url(url).map_err(|why| format!("--initial-cluster: {why}"))?;
+                entry.split_once('=').ok_or_else(|| refusal(format!("it has {entry:?}; write NAME=URL")))?;
+            let url = values::url(url).map_err(refusal)?;
             let is_duplicate = |member: &MemberProfile| {
                 member.peer_urls.contains(&url) || (member.name != name && member.has_address(&url.address))
             };

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 
 use super::values::Kind;
 use super::{Flags, table};
+use raftkv_args::addresses::without_password;
 use raftkv_args::invisible::Invisible;
 
 /// Why a command line starts no node.
@@ -52,6 +53,7 @@ fn unknown(name: &str) -> NoStart {
 }
 
 fn stray(word: &str) -> NoStart {
+    let word = &*without_password(word);
     if let Some(invisible) = Invisible::in_text(word) {
         return NoStart::StrayWord(format!("'{word}' is not a valid flag; {}", invisible.about("it")));
     }

@@ -30,6 +30,7 @@ use raftkv_base::url::Url;
 use table::Flag;
 use values::Kind;
 
+use raftkv_args::addresses::without_password;
 use raftkv_args::invisible::Invisible;
 
 const CHECKED: &str = "the value was checked when it was set";
@@ -107,7 +108,8 @@ impl Flags {
 
     /// The last value of a flag counts. Feature gates add up, and a list of URLs outlasts an empty value or one of its own URLs.
     fn set(&mut self, flag: &'static Flag, value: &str, source: String) -> Result<(), String> {
-        flag.kind.check(value).map_err(|why| format!("invalid value {value:?} for {source}: {why}"))?;
+        let refusal = |why| format!("invalid value {:?} for {source}: {why}", without_password(value));
+        flag.kind.check(value).map_err(|why| refusal(values::safe_reason(value, why)))?;
         let value = match flag.kind {
             Kind::Urls if value.is_empty() => {
                 self.without_urls.insert(flag.name);

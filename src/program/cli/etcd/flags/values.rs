@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use raftkv_args::addresses::has_password;
 use raftkv_base::url::Url;
 
 use super::table::{Flag, GATES};
@@ -118,6 +119,14 @@ pub fn list(text: &str) -> Vec<&str> {
 pub fn urls(text: &str) -> Result<Vec<Url>, String> {
     let sorted: BTreeSet<Url> = list(text).into_iter().map(url).collect::<Result<_, _>>()?;
     Ok(Vec::from_iter(sorted))
+}
+
+/// Replaces the reason for the refusal of `text` if it could quote a part of a password.
+pub fn safe_reason(text: &str, why: String) -> String {
+    if !has_password(text) {
+        return why;
+    }
+    "the value is not valid; leave out its user and its password, which have no effect".to_string()
 }
 
 /// etcd accepts a user, a query and a fragment. They change neither the address on which it listens nor the one that it dials.

@@ -30,6 +30,7 @@ use crate::Exit;
 use crate::arguments::shell_syntax::ShellSyntax;
 use crate::output::table::aligned;
 use crate::output::{emit, emit_json, print_error};
+use raftkv_args::addresses::{has_password, refuse_password};
 use raftkv_args::invisible::Invisible;
 
 pub const VARIABLE_PREFIX: &str = "RAFTKV_NODE_";
@@ -117,6 +118,9 @@ impl Sourced {
         let invisible = invisible.map(|invisible| wrong(invisible.with_column("the value")));
         if let Err(error) = partial().try_get_matches_from(self.arguments(name)) {
             let why = error.source().map_or(error.kind().to_string(), ToString::to_string);
+            // The parser splits a list at its commas, and may quote a part of a password.
+            let with_password = self.values.iter().filter_map(|value| value.to_str()).find(|value| has_password(value));
+            let why = with_password.and_then(|value| refuse_password(value).err()).unwrap_or(why);
             let syntax = self.syntax.map(|syntax| syntax.explain(&self.source));
             return Err(invisible.or(syntax).unwrap_or_else(|| wrong(why)));
         }

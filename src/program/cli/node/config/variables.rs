@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 
 use raftkv_api::release::HOLD_VARIABLE;
+use raftkv_args::addresses::has_password;
 
 use super::{Sourced, Sources, VARIABLE_PREFIX, is_list, options, partial};
 use crate::arguments::shell_syntax::ShellSyntax;
@@ -27,7 +28,8 @@ pub fn read() -> Sources {
         if text.is_empty() {
             continue;
         }
-        let values = if is_list(option) {
+        // A password may contain a comma, and the error about a part would quote that part.
+        let values = if is_list(option) && !has_password(text) {
             text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(OsString::from).collect()
         } else {
             vec![value.to_str().map_or(value.clone(), |_| text.into())]
