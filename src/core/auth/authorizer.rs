@@ -74,6 +74,12 @@ impl<'a> Authorizer<'a> {
         request.try_each_need(&mut |need| if self.meets(need.right) { Ok(()) } else { Err(self.denial(need)) })
     }
 
+    /// The sentence for a node's log about the first missing right. Unlike the error of [`Authorizer::decide`], it names no key.
+    pub fn denial_without_keys(&self, request: &(impl Needs + ?Sized)) -> Option<String> {
+        let describe = |need: Need<'_>| denial::without_keys(self.rights, need, self.leases);
+        request.try_each_need(&mut |need| if self.meets(need.right) { Ok(()) } else { Err(describe(need)) }).err()
+    }
+
     /// Like [`Authorizer::decide`], but refuses only what the mode refuses. A caller whose credential has ended is refused in each mode,
     /// because its connection may still have the home of that time.
     #[inline]

@@ -11,12 +11,33 @@ use crate::rights::Rights;
 const SHOWN_BYTES_MAX: usize = 200;
 
 pub(crate) fn of_user(rights: &Rights, need: Need<'_>, leases: &dyn LeaseFacts) -> Error {
+    let why = missing_right(rights, need, leases);
+    let message = format!("the user {:?} may not {}: {why}", rights.user, action(need, &rights.home));
+    Error::new(ErrorCode::PermissionDenied, message)
+}
+
+/// The sentence for a node's log. It names no key, because a key may be a secret, and support archives hold the log.
+pub(crate) fn without_keys(rights: Option<&Rights>, need: Need<'_>, leases: &dyn LeaseFacts) -> String {
+    let action = match need.right {
+        Right::Key(..) => format!("{} a key", need.operation),
+        Right::Range(..) | Right::Prefix(..) => format!("{} a range of keys", need.operation),
+        Right::Login | Right::Privilege(_) | Right::Lease(..) | Right::BeUser(_) | Right::HoldRole(_) => {
+            action(need, &Home::default())
+        }
+    };
+    match rights {
+        Some(rights) => format!("the user {:?} may not {action}: {}", rights.user, missing_right(rights, need, leases)),
+        None => format!("a client without a user may not {action}"),
+    }
+}
+
+fn missing_right(rights: &Rights, need: Need<'_>, leases: &dyn LeaseFacts) -> String {
     let lacks_on_keys = |permission: Permission, start: &[u8]| match permission {
         _ if !start.starts_with(&rights.home.0) => "it is outside the user's home".to_string(),
         Permission::ReadWrite => "its roles lack the right read or write there".to_string(),
         single => format!("its roles lack the right {} there", single.as_str()),
     };
-    let why = match need.right {
+    match need.right {
         Right::Login => unreachable!("each user has this right"),
         Right::Key(permission, key) | Right::Prefix(permission, key) => lacks_on_keys(permission, key),
         Right::Range(permission, range) => lacks_on_keys(permission, &range.start),
@@ -35,9 +56,7 @@ pub(crate) fn of_user(rights: &Rights, need: Need<'_>, leases: &dyn LeaseFacts) 
             "that needs the role root".to_string()
         }
         Right::Privilege(Privilege::Node) => "no user may".to_string(),
-    };
-    let message = format!("the user {:?} may not {}: {why}", rights.user, action(need, &rights.home));
-    Error::new(ErrorCode::PermissionDenied, message)
+    }
 }
 
 pub(crate) fn of_unauthenticated(caller: Caller, need: Need<'_>) -> Error {

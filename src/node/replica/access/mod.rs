@@ -25,7 +25,7 @@ use raftkv_api::{
     CapacityLimit, CommandKind, Error, ErrorCode, GroupAdmission, Handling, Instruction, KeyRange, MemberChange,
     Outcome, ReplyResult, Request, Routine, Status,
 };
-use raftkv_auth::{Access, Rates, secrets};
+use raftkv_auth::{Access, Authorizer, Rates, secrets};
 use raftkv_base::address::is_loopback;
 use raftkv_base::{LogIndex, Moment, Term};
 use raftkv_health::Problem;
@@ -224,7 +224,8 @@ impl AccessControl {
             && !(authorizer.rights().is_some() && is_status_query(origin, request))
         {
             let user = authorizer.rights().map(|rights| audited_name(origin.requester.caller, &rights.user));
-            self.note_trial_refusal(turn, auditor, origin, user.as_deref(), refusal);
+            self.note_trial_refusal(turn, &authorizer, origin, request);
+            auditor.on_refusal("would_refuse", origin, user.as_deref(), &refusal);
         }
         Ok(())
     }
@@ -249,18 +250,19 @@ impl AccessControl {
     fn note_trial_refusal(
         &mut self,
         turn: &TurnContext,
-        auditor: &mut Auditor,
+        authorizer: &Authorizer<'_>,
         origin: Origin,
-        user: Option<&str>,
-        refusal: Error,
+        request: &Request,
     ) {
         let count = turn.state.shared().access_counters.count_trial_refusal();
-        if turn.now >= self.trial_line_at {
+        if turn.now >= self.trial_line_at
+            && let Some(why) = authorizer.denial_without_keys(request)
+        {
             self.trial_line_at = turn.now + TRIAL_LINE_PAUSE;
             let address = origin.requester.address();
-            log::warn!(target: LOG_TARGET, "trial: {address} would be refused: {} ({count} so far; one line a second)", refusal.message);
+            log::warn!(target: LOG_TARGET, "trial: {address} would be refused: {why} ({count} so far; one line a second; \
+                --audit-log records all, with their keys)");
         }
-        auditor.on_refusal("would_refuse", origin, user, &refusal);
     }
 
     /// Keeps a write without its right out of the log. A new leader may lack the latest rules, and leaves the verdict to `apply`.

@@ -298,7 +298,8 @@ impl<F: Read + Write + Seek> ConvertedState<F> {
         }))
     }
 
-    /// A key whose lease is missing stays for ever, as it does in etcd. Returns a warning.
+    /// A key whose lease is missing stays for ever, as it does in etcd. Returns a warning. It names no key, because a
+    /// takeover writes it into the node's log.
     fn attach_keys(
         &mut self,
         newest: &mut SortedRun<F>,
@@ -312,12 +313,15 @@ impl<F: Read + Write + Seek> ConvertedState<F> {
                 self.add_item(Vec::new().tag(KEY_WITH_LEASE_ITEM).number(lease.0).sized(&key))?;
             } else {
                 orphans += 1;
-                first_orphan.get_or_insert(key);
+                first_orphan.get_or_insert(lease);
             }
         }
-        Ok(first_orphan.map(|key| {
+        Ok(first_orphan.map(|lease| {
             let keys = counted(orphans, "key names", "keys name");
-            format!("{keys} a lease that etcd no longer had; such a key never expires; the first is {}", shown(&key))
+            format!(
+                "{keys} a lease that etcd no longer had; such a key never expires; the first lease is {:016x}",
+                lease.0
+            )
         }))
     }
 

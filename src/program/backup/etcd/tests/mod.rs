@@ -174,7 +174,9 @@ fn leases_keep_their_ids_their_keys_and_their_time() {
     assert!(found(&store, b"orphan").is_some());
     assert!(store.view().lease_time_left(LeaseId(8), 0).unwrap().time <= TTL_MAX);
     assert!(warnings.contains("1 lease gets a TTL of 315360000 s"), "{warnings}");
-    assert!(warnings.contains("1 key names a lease that etcd no longer had") && warnings.contains("\"orphan\""));
+    assert!(
+        warnings.contains("1 key names a lease that etcd no longer had") && warnings.contains("is 0000000000000009")
+    );
 }
 
 #[test]
