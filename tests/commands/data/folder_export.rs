@@ -30,6 +30,23 @@ fn a_changed_file_is_replaced_in_one_step_and_keeps_its_mode() {
 }
 
 #[test]
+fn new_files_are_private_or_get_the_named_mode_whatever_the_umask() {
+    let site = site();
+    let modes = |paths: &str| site.succeed(&format!("stat -c %a {paths} | xargs"));
+    site.succeed("umask 000; raftkv export c/ --dir new/private");
+    assert_eq!(modes("new new/private new/private/sub new/private/sub/b"), "700 700 700 600\n");
+    site.succeed("umask 077; raftkv export c/ --dir shared --mode 644");
+    assert_eq!(modes("shared shared/sub shared/sub/b shared/.raftkv-export"), "755 755 644 644\n");
+
+    site.succeed("raftkv put c/a 9; raftkv put c/deep/new 4; raftkv export c/ --dir shared --mode 0640");
+    assert_eq!(modes("shared shared/a shared/deep shared/deep/new shared/.raftkv-export"), "755 644 750 640 640\n");
+    for mode in ["u+r", "888", "4755", "040"] {
+        site.expect(&format!("raftkv export c/ --dir refused --mode {mode}"), 2, "such as 640");
+    }
+    assert!(!site.path("refused").exists());
+}
+
+#[test]
 fn only_files_that_an_export_has_written_are_removed() {
     let site = site();
     site.succeed("echo mine > out/foreign; echo edited > out/a; raftkv delete --prefix c/");

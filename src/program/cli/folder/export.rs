@@ -18,6 +18,7 @@ use serde_json::json;
 use walkdir::WalkDir;
 
 use super::manifest::{self, Manifest};
+use super::permissions::NewFileMode;
 use super::target_folder::{PathContent, TEMPORARY_NAME, TargetFolder, check_path, parents};
 use super::{check_prefix, shown};
 use crate::access::own;
@@ -102,6 +103,7 @@ pub struct FolderExport<'a> {
     pub delete: bool,
     /// Replace files that no export has written, and accept a prefix without keys.
     pub force: bool,
+    pub new_mode: NewFileMode,
     pub json: bool,
 }
 
@@ -109,7 +111,7 @@ impl FolderExport<'_> {
     /// Call this before reading the keys. Otherwise a waiting export could replace newer files with older values.
     pub fn lock(&self) -> Result<TargetFolder, Failure> {
         check_prefix(self.prefix)?;
-        TargetFolder::lock(self.path).map_err(|error| self.fault(b"", error))
+        TargetFolder::lock(self.path, self.new_mode).map_err(|error| self.fault(b"", error))
     }
 
     pub fn write(&self, folder: &TargetFolder, files: &ExportedFiles) -> Result<Exit, Failure> {

@@ -8,7 +8,7 @@
 //! | `import_report` | prints the plan and the result |
 //! | `export` | `raftkv export --dir`: decides which files to write and to remove |
 //! | `target_folder` | changes the files of an export, and never leaves its folder |
-//! | `permissions` | gives a replaced file its former owner, mode and ACL |
+//! | `permissions` | the mode of a new file; gives a replaced file its former owner, mode and ACL |
 //! | `manifest` | the list of the files that exports have written |
 //! | `exported_ttls` | finds the TTL of an imported file in these lists |
 
@@ -18,7 +18,7 @@ pub(crate) mod import;
 mod import_plan;
 mod import_report;
 mod manifest;
-mod permissions;
+pub(crate) mod permissions;
 mod source_files;
 mod target_folder;
 

@@ -1,8 +1,10 @@
-//! Gives a new file the permissions of the file that it replaces, so that exactly the same users can read it.
+//! The permissions of exported files. A new file is private by default, because a value may be a secret. A file that replaces
+//! another file gets its permissions, so that exactly the same users can read it.
 
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
+use std::str::FromStr;
 
 use rustix::fs::{XattrFlags, fgetxattr, fremovexattr, fsetxattr};
 use rustix::io::Errno;
@@ -13,6 +15,41 @@ const ACCESS_ATTRIBUTES: [(&str, &str); 3] =
 /// The limit of Linux.
 const ATTRIBUTE_BYTES_MAX: usize = 64 * 1024;
 const MODE_BITS: u32 = 0o777;
+const READ_BITS: u32 = 0o444;
+const OWNER_READ_BIT: u32 = 0o400;
+const OWNER_BITS: u32 = 0o700;
+
+/// The mode of the files that an export creates.
+#[derive(Clone, Copy, Debug)]
+pub struct NewFileMode(u32);
+
+impl NewFileMode {
+    pub const PRIVATE: NewFileMode = NewFileMode(0o600);
+
+    pub fn of_files(self) -> u32 {
+        self.0
+    }
+
+    /// Whoever may read the files may also enter their folders.
+    pub fn of_folders(self) -> u32 {
+        let search_bits = (self.0 & READ_BITS) >> 2;
+        self.0 | search_bits | OWNER_BITS
+    }
+}
+
+impl FromStr for NewFileMode {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<NewFileMode, &'static str> {
+        match u32::from_str_radix(text, 8) {
+            Ok(mode @ ..=MODE_BITS) if mode & OWNER_READ_BIT != 0 => Ok(NewFileMode(mode)),
+            Ok(..=MODE_BITS) => {
+                Err("the export reads its files again, so their owner needs that right; use a mode such as 640")
+            }
+            _ => Err("use three octal digits as for chmod, such as 640"),
+        }
+    }
+}
 
 /// The mode comes last. With an ACL, the mode's bits for the group are the ACL's mask, which the group itself must never get.
 pub fn copy(old: &File, new: &File) -> io::Result<()> {

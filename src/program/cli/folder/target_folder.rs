@@ -3,15 +3,18 @@
 //! Each step opens one name within an open directory, and follows no link. So no path leaves the folder, even if another
 //! process replaces a subfolder with a link meanwhile.
 
-use std::fs::File;
+use std::fs::{DirBuilder, File};
 use std::io::{self, Read, Write};
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::Path;
 
-use rustix::fs::{AtFlags, FileType, Mode, OFlags, fsync, mkdirat, openat, renameat, statat, unlinkat};
+use rustix::fs::{AtFlags, FileType, Mode, OFlags, RawMode, fsync, mkdirat, openat, renameat, statat, unlinkat};
 use rustix::io::Errno;
+use rustix::process::umask;
 
-use super::{is_reserved, permissions};
+use super::permissions::{self, NewFileMode};
+use super::{is_reserved, manifest};
 
 /// A file has this name until it is complete. The folder's lock makes one name enough.
 pub const TEMPORARY_NAME: &str = ".raftkv-export.partial";
@@ -52,15 +55,22 @@ pub enum PathContent {
 }
 
 /// An open folder. It holds a lock, so that exports into one folder take turns.
-pub struct TargetFolder(File);
+pub struct TargetFolder {
+    folder: File,
+    new_mode: NewFileMode,
+}
 
 impl TargetFolder {
     /// Creates the folder if necessary, and waits for its lock.
-    pub fn lock(path: &Path) -> io::Result<TargetFolder> {
-        std::fs::create_dir_all(path)?;
+    ///
+    /// It clears the umask of the process, so that new files get exactly `new_mode`. A later `chmod` would also clear the setgid
+    /// bit that a subfolder inherits.
+    pub fn lock(path: &Path, new_mode: NewFileMode) -> io::Result<TargetFolder> {
+        umask(Mode::empty());
+        DirBuilder::new().recursive(true).mode(new_mode.of_folders()).create(path)?;
         let folder = File::open(path)?;
         folder.lock()?;
-        Ok(TargetFolder(folder))
+        Ok(TargetFolder { folder, new_mode })
     }
 
     /// Reads only the first `bytes_max` bytes of a file.
@@ -93,7 +103,8 @@ impl TargetFolder {
         let is_file = status.is_ok_and(|status| FileType::from_raw_mode(status.st_mode).is_file());
         let old = is_file.then(|| open_file(&parent, name)).transpose()?;
         remove_temporary(&parent);
-        write_temporary(&parent, content, old)
+        self.create_temporary(&parent, name, old)
+            .and_then(|mut file| file.write_all(content).and_then(|()| file.sync_all()))
             .and_then(|()| Ok(renameat(&parent, TEMPORARY_NAME, &parent, name)?))
             .inspect_err(|_| remove_temporary(&parent))?;
         sync_folder(&parent)
@@ -112,14 +123,28 @@ impl TargetFolder {
         Ok(())
     }
 
+    /// Creates the empty file that will get this `name`. It has the permissions of the `old` file.
+    fn create_temporary(&self, parent: &OwnedFd, name: &[u8], old: Option<File>) -> io::Result<File> {
+        let mode = if old.is_some() { NewFileMode::PRIVATE } else { self.new_mode };
+        let flags = NO_LINK | OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL;
+        let file = File::from(openat(parent, TEMPORARY_NAME, flags, raw_mode(mode.of_files()))?);
+        let Some(old) = old else { return Ok(file) };
+        permissions::copy(&old, &file)?;
+        // The hashes in the manifest let a reader guess the content of each new file.
+        if name == manifest::NAME.as_bytes() {
+            file.set_permissions(PermissionsExt::from_mode(self.new_mode.of_files()))?;
+        }
+        Ok(file)
+    }
+
     fn open_parent(&self, path: &[u8]) -> Result<OwnedFd, Errno> {
-        parents(path).try_fold(open_folder(&self.0, b".")?, |outer, folder| open_folder(outer, file_name(folder)))
+        parents(path).try_fold(open_folder(&self.folder, b".")?, |outer, folder| open_folder(outer, file_name(folder)))
     }
 
     fn create_parent(&self, path: &[u8]) -> io::Result<OwnedFd> {
-        let mut outer = open_folder(&self.0, b".")?;
+        let mut outer = open_folder(&self.folder, b".")?;
         for name in parents(path).map(file_name) {
-            match mkdirat(&outer, name, Mode::from_raw_mode(0o777)) {
+            match mkdirat(&outer, name, raw_mode(self.new_mode.of_folders())) {
                 Ok(()) => sync_folder(&outer)?,
                 Err(Errno::EXIST) => {}
                 Err(error) => return Err(error.into()),
@@ -138,16 +163,8 @@ fn open_file(folder: &OwnedFd, name: &[u8]) -> io::Result<File> {
     Ok(File::from(openat(folder, name, NO_LINK | OFlags::NONBLOCK, Mode::empty())?))
 }
 
-/// The file gets the permissions of the `old` file before its content.
-fn write_temporary(folder: &OwnedFd, content: &[u8], old: Option<File>) -> io::Result<()> {
-    let mode = Mode::from_raw_mode(if old.is_some() { 0o600 } else { 0o666 });
-    let flags = NO_LINK | OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL;
-    let mut file = File::from(openat(folder, TEMPORARY_NAME, flags, mode)?);
-    if let Some(old) = old {
-        permissions::copy(&old, &file)?;
-    }
-    file.write_all(content)?;
-    file.sync_all()
+fn raw_mode(mode: u32) -> Mode {
+    Mode::from_raw_mode(mode as RawMode)
 }
 
 /// A failed or killed export may have left the file. Usually it is absent.

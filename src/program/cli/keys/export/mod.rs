@@ -43,6 +43,7 @@ use crate::backup::file::{Refusal, open_backup};
 use crate::backup::key_args::KeyArgs;
 use crate::failure::{Failure, run_interruptible};
 use crate::folder::export::{ExportedFiles, FolderExport};
+use crate::folder::permissions::NewFileMode;
 use crate::input::interrupt::Interrupt;
 use crate::output::destination::{self, Destination};
 use crate::output::progress::Progress;
@@ -93,6 +94,11 @@ pub struct ExportArgs {
     /// With --dir: also remove the files of deleted keys, if an export has written them
     #[arg(long, requires = "dir", conflicts_with = "output")]
     delete: bool,
+
+    /// With --dir: the mode of new files, such as 640, whatever the umask. New directories admit the same users. Existing files
+    /// and directories keep their mode [default: 600]
+    #[arg(long, value_name = "MODE", requires = "dir", conflicts_with = "output")]
+    mode: Option<NewFileMode>,
 
     /// Replace the file if it exists. With --dir: also replace files that no export has written, and let
     /// --delete remove the last files
@@ -183,7 +189,8 @@ fn begin(args: &ExportArgs, destination: &Destination) -> io::Result<Text<NewFil
 
 fn export_folder(path: &Path, args: &ExportArgs) -> Exit {
     let prefix = args.prefix.as_bytes();
-    let export = FolderExport { path, prefix, delete: args.delete, force: args.force, json: args.json };
+    let new_mode = args.mode.unwrap_or(NewFileMode::PRIVATE);
+    let export = FolderExport { path, prefix, delete: args.delete, force: args.force, new_mode, json: args.json };
     let backup = args.from.as_ref().map(|path| open_backup(path, args.to, &args.keys)).transpose();
     let opened = backup.map_err(Failure::from).and_then(|backup| Ok((backup, export.lock()?)));
     run_interruptible(opened, args.json, |(backup, folder), interrupt| {
