@@ -32,4 +32,4 @@ def configuration(lab: Lab) -> None:
     host.eventually("(($(systemctl show --value --property NRestarts app-config) > 5))")
     host.run(f"echo good >config/app.conf; {lab.read(DEPLOY)}")
     host.eventually("cat /srv/app/loaded", prints="good")
-    host.expect("stat --format '%U %a' /srv/app/live/app.conf", "app 640")
+    host.expect("stat --format '%U %a' /srv/app/live/app.conf", "app 600")
