@@ -13,6 +13,7 @@ mod past;
 mod placeholders;
 mod prompt;
 mod quick_reference;
+mod secrets;
 mod slow;
 mod status;
 mod support;

@@ -2,7 +2,7 @@
 //!
 //! The logger of the program `raftkv` adds each line that it writes, except for those at the level trace. A program that embeds
 //! nodes has its own logger, and its list stays empty. No line of the log contains a key or a value;
-//! `tests/commands/support.rs` checks this.
+//! `tests/commands/secrets` checks this.
 
 use std::collections::VecDeque;
 
