@@ -14,6 +14,7 @@ use raftkv_interthread::quota::QuotaUsage;
 use raftkv_kv::{RangeWalk, Version, View};
 
 use crate::access::{ReadNeeds, require_root};
+use crate::compaction::{NextStep, finish_compaction};
 use crate::messages::etcdserverpb::alarm_request::AlarmAction;
 use crate::messages::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DefragmentResponse, HashKvRequest, HashKvResponse,
@@ -140,17 +141,28 @@ fn await_disarm(alarm: AlarmMember, deadline: Moment, cx: &mut Context<'_>) -> S
 
 /// The method Defragment. The node replaces its files by one snapshot, if that frees space. As in etcd, the call ends when the
 /// space is free. Unlike in etcd, the node serves other calls meanwhile.
+///
+/// The call also finishes the last compaction. A full disk may have no space for that write, so the node frees its disk first.
+/// The write can outdate further files, so the node then frees its disk again.
 pub(crate) fn defragment(cx: &mut Context<'_>) -> StepResult {
     require_root("defragment", cx)?;
-    let call = cx.node.defragment_calls().add();
-    await_defragment(call, cx)
+    free_disk(cx, |cx| finish_compaction(cx, |cx| free_disk(cx, respond_to_defragment), respond_to_defragment))
 }
 
-fn await_defragment(call: u64, cx: &mut Context<'_>) -> StepResult {
+fn free_disk(cx: &mut Context<'_>, next: NextStep) -> StepResult {
+    let call = cx.node.defragment_calls().add();
+    await_free_disk(call, cx, next)
+}
+
+fn await_free_disk(call: u64, cx: &mut Context<'_>, next: NextStep) -> StepResult {
     let Some(result) = cx.node.defragment_calls().result_of(call) else {
-        return wait(WakeOn::Pause, move |cx| await_defragment(call, cx));
+        return wait(WakeOn::Pause, move |cx| await_free_disk(call, cx, next));
     };
     result?;
+    next(cx)
+}
+
+fn respond_to_defragment(cx: &mut Context<'_>) -> StepResult {
     cx.finish(&DefragmentResponse { header: cx.header(cx.local_revision()) })
 }
 

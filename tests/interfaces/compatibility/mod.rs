@@ -1,5 +1,6 @@
 //! The clients of Redis and etcd, and load balancers, on real nodes. `tools/release/clients` runs the ignored tests.
 
+mod erased_values;
 mod etcd;
 mod etcd_compared;
 mod etcd_restores;

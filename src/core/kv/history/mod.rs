@@ -20,8 +20,8 @@
 //! The history never shrinks by itself. The leader chooses a revision with [`History::trim_for`], and proposes it. A large trim
 //! takes effect at once, and frees its memory later (`unfreed`).
 //!
-//! A trim that empties the history leaves the names of the keys that the last revision has changed. etcd's clients watch from the
-//! current revision, however old it is. The digest does not cover these names, so `apply` must not depend on them.
+//! A trim to the last change, or to a client's compaction, leaves the names of the keys that this revision has changed. etcd's clients
+//! watch from both, however old they are. The digest does not cover these names, so `apply` must not depend on them.
 //!
 //! From `LEAN_STORAGE_LEVEL` on, a node may lose the oldest versions to damage on its disk (`loader`). So `apply` must not depend on
 //! any past version, nor on [`History::oldest`]. The digest keeps the trimmed versions, and snapshots keep the index.
@@ -318,17 +318,15 @@ impl History {
         Some(rest.iter().map(move |key| KeyChange { revision, key, previous: None, is_put: false }))
     }
 
-    /// The keys that `revision` has changed, if it is the last one in the history, and if they fit their bound.
-    fn keys_of_last(&self, revision: Revision) -> Option<Vec<Box<[u8]>>> {
-        let keys = || self.changes_from(revision, &[]).map(|change| change.key);
-        let is_last = self.changes_from(revision.next(), &[]).next().is_none();
-        let fits = || {
-            // The count spares reading the keys of a large delete.
-            let replaced = self.count_until(revision).0 - self.count_until(revision.prev()).0;
-            replaced * size_of::<Box<[u8]>>() <= OLDEST_KEYS_BYTES_MAX
-                && keys().try_fold(OLDEST_KEYS_BYTES_MAX, take_budget).is_some()
-        };
-        (is_last && fits()).then(|| keys().map(Box::from).collect())
+    /// The keys that `revision` has changed, if they fit their bound.
+    fn keys_of(&self, revision: Revision) -> Option<Vec<Box<[u8]>>> {
+        let changes = || self.changes_from(revision, &[]).take_while(|change| change.revision == revision);
+        let keys = || changes().map(|change| change.key);
+        // The count spares reading the keys of a large delete.
+        let replaced = self.count_until(revision).0 - self.count_until(revision.prev()).0;
+        let fits = replaced * size_of::<Box<[u8]>>() <= OLDEST_KEYS_BYTES_MAX
+            && keys().try_fold(OLDEST_KEYS_BYTES_MAX, take_budget).is_some();
+        fits.then(|| keys().map(Box::from).collect())
     }
 
     /// Whether a version of `key` that `revision` replaced belongs at the end of the queue.
@@ -368,10 +366,11 @@ impl History {
     }
 
     /// Makes `oldest` the first readable revision. Then call [`History::drop_or_detach_trimmed`], or else call
-    /// [`History::drop_trimmed`] until nothing is left to drop.
-    pub(super) fn begin_trim(&mut self, oldest: Revision) {
+    /// [`History::drop_trimmed`] until nothing is left to drop. `compacted` is the last compaction by a client.
+    pub(super) fn begin_trim(&mut self, oldest: Revision, compacted: Option<Revision>) {
         if oldest > self.oldest {
-            self.oldest_keys = self.keys_of_last(oldest);
+            let may_be_watched = compacted == Some(oldest) || self.changes_from(oldest.next(), &[]).next().is_none();
+            self.oldest_keys = if may_be_watched { self.keys_of(oldest) } else { None };
             self.oldest = oldest;
         }
         if oldest > self.trimmed {

@@ -102,7 +102,7 @@ impl Store {
         self.settle();
         self.staged.drop_idle(self.context.time_ms());
         let Some(history) = self.revisions.history_mut() else { return };
-        history.begin_trim(oldest);
+        history.begin_trim(oldest, self.retention.compacted());
         // At lower levels, logged routines walk through the history's index, and its surplus entries would change their results.
         if self.context.level() >= LEAN_STORAGE_LEVEL && history.may_free_later() {
             self.work.add_keys(history.drop_or_detach_trimmed(trim_step_versions()));
