@@ -106,13 +106,17 @@ impl Store {
     /// Like [`Store::freeze`], without the history and the sessions. A backup has neither. Each marked lease gets its full TTL,
     /// because the state does not know its last keep-alive.
     pub fn freeze_for_backup(&self) -> Frozen {
+        self.freeze_for_backup_with(self.access.rules())
+    }
+
+    /// Like [`Store::freeze_for_backup`], with the users, roles and quotas of `access` in place of the store's own.
+    pub fn freeze_for_backup_with(&self, access: &Access) -> Frozen {
         let lease_form = LeaseForm::ForBackup { time_ms: self.context.time_ms() };
         let mut auxiliary = AuxiliaryState { lease_form, ..AuxiliaryState::default() };
         if !mutant(Guard::ExpiryInBackup) {
             (auxiliary.expiries, auxiliary.digest) = (self.expiries.freeze(), self.expiries.digest());
         }
-        auxiliary.others =
-            self.access.rules().items().filter(|item| Access::has_backup_tag_of(item)).cloned().collect();
+        auxiliary.others = access.items().filter(|item| Access::has_backup_tag_of(item)).cloned().collect();
         auxiliary.others.extend(self.redis_only.item().map(Bytes::from_static));
         auxiliary.digest =
             auxiliary.others.iter().map(|item| auxiliary::item_digest(item)).fold(auxiliary.digest, Digest::plus);

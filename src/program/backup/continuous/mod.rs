@@ -25,7 +25,7 @@
 //! | `replay` | applies changes to a base |
 //! | `search` | point-in-time recovery: finds a base, and builds the state of one moment |
 //! | `dates` | finds out whether a jump of a clock has made a date ambiguous |
-//! | `lost_access` | the changes of users that an earlier moment lacks |
+//! | `latest_access` | chooses the users for the restore of an earlier moment |
 //! | `verification` | `raftkv verify`: the restore windows, the gaps and the damage |
 //! | `key_history` | collects the versions of one key during a verification |
 
@@ -38,7 +38,7 @@ mod follow;
 mod gaps;
 mod journal;
 mod key_history;
-mod lost_access;
+mod latest_access;
 mod replay;
 mod search;
 mod stored_history;
@@ -49,7 +49,7 @@ mod verification;
 pub use changes::ChangesError;
 pub use follow::{BaseSchedule, CHANGES_BYTES_MIN, FollowError, ResumeError, follow};
 pub use gaps::Continuity;
-pub use lost_access::LostAccess;
+pub use latest_access::{LostAccess, RestoredUsers};
 pub use replay::{RecoveryTarget, ReplayPosition, RestorePoint};
 pub use search::{EarlierCluster, Fallback, NearestPoints, SearchError, SearchPurpose, SearchWarning, state_at};
 pub use stored_history::OtherHistory;

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use raftkv_api::CommandKind;
 use raftkv_api::protobuf::{LoggedCommand, read_envelope};
 use raftkv_api::sentences::names_file;
+use raftkv_auth::Access;
 use raftkv_base::{ClusterId, Entry, EntryId, EntryKind, LogIndex, Members, Revision};
 use raftkv_disk::{ImageHead, SnapshotAbout};
 use raftkv_kv::Store;
@@ -18,6 +19,7 @@ use raftkv_kv::apply::{Results, apply};
 use super::base::OpenBase;
 use super::catalog::BackupPart;
 use super::changes::{ChangesError, ChangesReader, StoredPage};
+use super::latest_access::LatestAccess;
 use crate::encryption::Keyring;
 use crate::error::ReadError;
 use crate::host::{ProgressReporter, ReadObserver};
@@ -49,6 +51,8 @@ pub struct ReplayPosition {
     level: u32,
     cluster_time_ms: u64,
     members: (LogIndex, Arc<Members>),
+    /// Replaces the users, roles and quotas of the state in its image.
+    latest_access: Option<Arc<Access>>,
 }
 
 impl ReplayPosition {
@@ -56,9 +60,18 @@ impl ReplayPosition {
         self.members.1.cluster
     }
 
+    pub(super) fn level(&self) -> u32 {
+        self.level
+    }
+
+    pub(super) fn replace_access(&mut self, latest: LatestAccess) {
+        self.level = self.level.max(latest.level);
+        self.latest_access = Some(Arc::new(latest.rules));
+    }
+
     /// The backup that a node would have given at this position, where it had `store`.
     pub(crate) fn image_of(&self, store: &Store) -> ImageSource {
-        let state = store.freeze_for_backup();
+        let state = store.freeze_for_backup_with(self.latest_access.as_deref().unwrap_or(store.view().access()));
         let about = SnapshotAbout::new(&state, self.last, self.level, self.cluster_time_ms, self.members.clone());
         let head = ImageHead { taken_ms: self.point.date_ms, cluster_name: self.cluster_name.clone() };
         ImageSource::new(&head, about, state)
@@ -136,6 +149,7 @@ impl<'a> ChainReplay<'a> {
             level,
             cluster_time_ms,
             members,
+            latest_access: None,
         };
         let files = chain.iter().filter(|part| !part.is_base() && part.index >= last.index).cloned().collect();
         Ok(ChainReplay {

@@ -4,7 +4,6 @@
 //! before the moment. The search refuses a target that fits several states: the end or a revision of several histories, or an
 //! ambiguous date.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
 use raftkv_base::{ClusterId, Revision};
@@ -16,7 +15,7 @@ use super::changes::ChangesReader;
 use super::continuity::{end_of, histories, start_of};
 use super::dates::{ChainPosition, find_ambiguity};
 use super::gaps::{Continuity, Gap, check_gaps, load_first_intact};
-use super::lost_access::{AccessSummary, LostAccess};
+use super::latest_access::{LatestAccess, LostAccess, NoLatestRoot, RestoredUsers};
 use super::replay::{ChainReplay, RecoveryTarget, ReplayOutcome, ReplayPosition, RestorePoint};
 use crate::encryption::Keyring;
 use crate::error::ReadError;
@@ -26,8 +25,8 @@ use crate::host::ReadObserver;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SearchPurpose {
     Keys,
-    /// The keys and the users. Users change without a revision, so only a date identifies the end of a restore window.
-    Restore,
+    /// Also the leases and the users. They change without a revision, so only a date identifies the end of a restore window.
+    Restore(RestoredUsers),
 }
 
 /// A finding that the user should know before trusting the state.
@@ -35,17 +34,17 @@ pub enum SearchPurpose {
 pub enum SearchWarning {
     /// The search has skipped a file, or a part of it.
     Skipped(ReadError),
-    /// Damage hides the latest changes, so the search can't compare the users.
+    /// Damage hides the latest changes, so the search does not know the latest users.
     LatestAccessUnknown,
     /// The state belongs to this cluster, and the directory also has a newer one.
     FromEarlierCluster(ClusterId),
     /// The latest state belongs to the cluster `series`, but earlier clusters or histories in the directory had data.
-    FromNewerCluster {
-        series: String,
-        earlier: Vec<EarlierCluster>,
-    },
+    FromNewerCluster { series: String, earlier: Vec<EarlierCluster> },
     /// The state follows a gap, and nothing proves that it continues the data before that gap.
     UnprovenGap(EarlierCluster),
+    /// The state has the latest users, which differ from those of its moment.
+    LatestAccessKept,
+    /// The state has the users of its moment, which differ from the latest ones.
     LostAccess(LostAccess),
 }
 
@@ -68,6 +67,8 @@ pub enum SearchError {
     SeveralHistories(Vec<EarlierCluster>),
     #[error("a clock has gone back, so the date fits the revisions {first} to {last}")]
     AmbiguousDate { first: Revision, last: Revision },
+    #[error("authentication was on at this moment, but can't be on with the latest users")]
+    NoLatestRoot,
 }
 
 /// The restore points around a target that the backup does not have.
@@ -110,19 +111,26 @@ pub fn state_at(
         faults: Vec::new(),
         before: None,
         later: Vec::new(),
-        latest_access: BTreeMap::new(),
+        latest_access: None,
+        is_latest_access_hidden: false,
         highest_revision: Revision::ZERO,
     };
     match target {
         RecoveryTarget::Date(date_ms) => search.check_date(&catalog, date_ms)?,
         _ => search.check_histories(&catalog)?,
     }
+    let needs_latest_access = target != RecoveryTarget::End && purpose != SearchPurpose::Keys;
+    let history_ends = if needs_latest_access { search.history_ends(&catalog) } else { Vec::new() };
     let mut has_lost_end = false;
     for chain in catalog.chains().rev() {
         if target == RecoveryTarget::End && !chain.iter().any(BackupPart::is_base) {
             on_warning(SearchWarning::Skipped(without_base(chain)));
         }
-        if target != RecoveryTarget::End && purpose == SearchPurpose::Restore {
+        if history_ends.contains(&chain[0].chain) {
+            search.latest_access = None;
+            search.is_latest_access_hidden = false;
+        }
+        if needs_latest_access && search.latest_access.is_none() {
             search.record_latest_access(chain)?;
         }
         match search.search_chain(chain)? {
@@ -132,6 +140,7 @@ pub fn state_at(
             }
             ChainMatch::Reached(mut replay) => {
                 search.warn(&catalog, &chain[0], &replay);
+                search.choose_access(&mut replay)?;
                 replay.position.highest_revision = search.highest_revision;
                 return Ok((replay.store, replay.position));
             }
@@ -166,8 +175,10 @@ struct PointSearch<'a> {
     before: Option<RestorePoint>,
     /// The bases after the target, the nearest last.
     later: Vec<BackupPart>,
-    /// The users at the last intact moment of each series.
-    latest_access: BTreeMap<String, AccessSummary>,
+    /// The users at the last intact moment of the history that the search has come to.
+    latest_access: Option<LatestAccess>,
+    /// Damage hides the later moments of that history.
+    is_latest_access_hidden: bool,
     /// See [`ReplayPosition::highest_revision`].
     highest_revision: Revision,
 }
@@ -216,20 +227,40 @@ impl<'a> PointSearch<'a> {
         Ok(replay.position.point.revision)
     }
 
-    /// Replays the end of the newest readable backup chain of a cluster. This comes before the search, so that only one
-    /// state is in memory.
+    /// The number of the last backup chain of each history.
+    fn history_ends(&mut self, catalog: &Catalog) -> Vec<u64> {
+        let histories = histories(catalog, &self.gaps, &mut self.keyring);
+        histories.iter().filter_map(|history| history.last()).map(|chain| chain[0].chain).collect()
+    }
+
+    /// Replays the end of `chain`. This comes before the search in it, so that only one state is in memory.
     fn record_latest_access(&mut self, chain: &[BackupPart]) -> Result<(), ReadError> {
-        if self.latest_access.contains_key(&chain[0].series) {
-            return Ok(());
-        }
         let Some(mut replay) = load_first_intact(chain.iter().rev(), chain, &mut self.keyring, self.observer) else {
+            self.is_latest_access_hidden = true;
             return Ok(());
         };
-        if replay.run(RecoveryTarget::End, &mut self.keyring)? != ReplayOutcome::Reached {
+        self.is_latest_access_hidden |= replay.run(RecoveryTarget::End, &mut self.keyring)? != ReplayOutcome::Reached;
+        self.highest_revision = self.highest_revision.max(replay.position.point.revision);
+        self.latest_access = Some(LatestAccess::from_store(&replay.store, replay.position.level()));
+        Ok(())
+    }
+
+    /// `replay` has reached the target.
+    fn choose_access(&mut self, replay: &mut ChainReplay) -> Result<(), SearchError> {
+        if self.is_latest_access_hidden {
             (self.on_warning)(SearchWarning::LatestAccessUnknown);
         }
-        self.highest_revision = self.highest_revision.max(replay.position.point.revision);
-        self.latest_access.insert(chain[0].series.clone(), AccessSummary::from_store(&replay.store));
+        let earlier = replay.store.view().access();
+        let Some(mut latest) = self.latest_access.take().filter(|latest| latest.differs_from(earlier)) else {
+            return Ok(());
+        };
+        if self.purpose == SearchPurpose::Restore(RestoredUsers::OfMoment) {
+            (self.on_warning)(SearchWarning::LostAccess(latest.loss_with(earlier)));
+            return Ok(());
+        }
+        latest.keep_authentication_of(earlier).map_err(|NoLatestRoot| SearchError::NoLatestRoot)?;
+        replay.position.replace_access(latest);
+        (self.on_warning)(SearchWarning::LatestAccessKept);
         Ok(())
     }
 
@@ -242,10 +273,6 @@ impl<'a> PointSearch<'a> {
             (self.on_warning)(SearchWarning::FromEarlierCluster(replay.position.cluster()));
         }
         self.warn_about_unproven_gaps(catalog, part.chain);
-        let latest = self.latest_access.get(&part.series);
-        if let Some(loss) = latest.and_then(|latest| AccessSummary::from_store(&replay.store).loss_against(latest)) {
-            (self.on_warning)(SearchWarning::LostAccess(loss));
-        }
     }
 
     /// Warns if the backup chain with the number `found` belongs to the newest of several clusters or histories. Even a restore may have
@@ -375,11 +402,11 @@ impl<'a> PointSearch<'a> {
         let has_one_cluster = catalog.parts.iter().all(|part| part.series == catalog.parts[0].series);
         match self.purpose {
             SearchPurpose::Keys => Fallback::ByRevision,
-            SearchPurpose::Restore if !has_one_cluster && self.later.is_empty() => Fallback::Ambiguous,
-            SearchPurpose::Restore if has_newest_base && self.faults.is_empty() && self.later.is_empty() => {
+            SearchPurpose::Restore(_) if !has_one_cluster && self.later.is_empty() => Fallback::Ambiguous,
+            SearchPurpose::Restore(_) if has_newest_base && self.faults.is_empty() && self.later.is_empty() => {
                 Fallback::Latest
             }
-            SearchPurpose::Restore => Fallback::ByDate,
+            SearchPurpose::Restore(_) => Fallback::ByDate,
         }
     }
 

@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 
-use raftkv_backup::continuous::SearchPurpose;
 use raftkv_backup::new_file::{NewFile, folder_of};
 use raftkv_backup::{BackupError, EtcdOutput};
 
@@ -31,7 +30,7 @@ pub fn output(args: &BackupArgs, destination: &Destination, file: NewFile) -> Et
 pub fn convert(args: &BackupArgs, source: &Path, destination: &Destination) -> Exit {
     // Before the signals are caught, so that they still end a prompt for a passphrase.
     let folder = temporary_folder(args, destination);
-    let backup = match open_for(SearchPurpose::Restore, source, args.to, &args.encryption, &folder) {
+    let backup = match open_for(args.users.purpose(), source, args.to, &args.encryption, &folder) {
         Ok(backup) => backup,
         Err(refusal) => {
             destination::give_up();

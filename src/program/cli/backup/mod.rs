@@ -9,7 +9,7 @@
 //! | `report` | prints the result of a backup |
 //! | `verify`, `restore` | the commands with these names |
 //! | `file` | opens the backup that an argument names |
-//! | `restore_points` | the messages of point-in-time recovery |
+//! | `restore_points` | the choice of users and the messages of point-in-time recovery |
 //! | `key_args` | the options, files and prompts for the key of an encrypted backup |
 
 mod etcd_format;
@@ -34,6 +34,7 @@ use raftkv_client::Client;
 
 use self::file::TerminalObserver;
 use self::key_args::KeyArgs;
+use self::restore_points::UsersArgs;
 use crate::Exit;
 use crate::arguments::client::{TransferArgs, time_within};
 use crate::input::interrupt::Interrupt;
@@ -90,6 +91,9 @@ pub struct BackupArgs {
     /// With a directory of backup --follow: the moment, as a revision, a duration such as 10m, or a date [default: the latest]
     #[arg(long, value_name = "WHEN", requires = "from", conflicts_with = "service")]
     to: Option<When>,
+
+    #[command(flatten)]
+    users: UsersArgs,
 
     /// Run as a continuous backup: write a full backup and every later change to this directory. The directory must
     /// exist

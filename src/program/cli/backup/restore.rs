@@ -10,7 +10,7 @@ use clap::Args;
 use raftkv_api::access::AccessMode;
 use raftkv_api::restored_revision::{RevisionFloor, SHORT_REVISION_MAX, is_restored_after};
 use raftkv_args::addresses::{Address, parse_id};
-use raftkv_backup::continuous::{ReplayPosition, SearchPurpose};
+use raftkv_backup::continuous::ReplayPosition;
 use raftkv_backup::{BackupFile, FromEtcd, RestoreError, Restored, Restoring};
 use raftkv_base::limits::SEGMENT_BYTES_MIN;
 use raftkv_base::words::shell_word;
@@ -21,7 +21,7 @@ use serde_json::json;
 
 use super::file::{Refusal, open_for};
 use super::key_args::KeyArgs;
-use super::restore_points::{point_json, point_text};
+use super::restore_points::{UsersArgs, point_json, point_text};
 use crate::Exit;
 use crate::arguments::client::number_within;
 use crate::data_dir::image_workdir;
@@ -72,6 +72,9 @@ pub struct RestoreArgs {
     /// With a directory: the moment to restore, as a revision, a duration such as 10m, or a date [default: the latest]
     #[arg(long, value_name = "WHEN")]
     to: Option<When>,
+
+    #[command(flatten)]
+    users: UsersArgs,
 
     /// The data directory of the new node. It must be empty, or not exist yet
     #[arg(long, value_name = "DIR")]
@@ -133,7 +136,7 @@ fn restore(args: &RestoreArgs, interrupt: &Interrupt) -> Result<NewCluster, Refu
     // This comes first, because it needs no passphrase.
     let directory = NewDirectory::create(&args.data_dir).map_err(|error| refused(error.to_string()))?;
     let interrupted = || refused("interrupted; nothing was restored".to_string());
-    let opened = as_root(|| open_for(SearchPurpose::Restore, &args.file, args.to, &args.keys, &args.data_dir));
+    let opened = as_root(|| open_for(args.users.purpose(), &args.file, args.to, &args.keys, &args.data_dir));
     let BackupFile { name: file, bytes, image, etcd, position } =
         opened.map_err(|refusal| if interrupt.is_set() { interrupted() } else { refusal })?;
     let name = args.cluster.clone().unwrap_or_else(|| image.head().cluster_name.clone());

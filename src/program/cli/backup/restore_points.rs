@@ -2,9 +2,10 @@
 
 use std::path::Path;
 
+use clap::Args;
 use raftkv_backup::continuous::{
-    EarlierCluster, Fallback, LostAccess, NearestPoints, RecoveryTarget, ReplayPosition, RestorePoint, SearchError,
-    SearchPurpose, SearchWarning, state_at,
+    EarlierCluster, Fallback, LostAccess, NearestPoints, RecoveryTarget, ReplayPosition, RestorePoint, RestoredUsers,
+    SearchError, SearchPurpose, SearchWarning, state_at,
 };
 use raftkv_base::Revision;
 use raftkv_kv::Store;
@@ -19,6 +20,21 @@ use crate::when::When;
 /// Most users that a warning names.
 const NAMED_USERS_MAX: usize = 10;
 const AMBIGUOUS_MOMENT: &str = "ambiguous_moment";
+
+// The option that `restore` shares with `backup --from`. This is no doc comment, because clap would show it as their description.
+#[derive(Args, Debug)]
+pub struct UsersArgs {
+    /// With --to: also take the users, passwords, tokens, roles and quotas of that moment, and its mode of authentication.
+    /// Removed users then come back [default: keep the latest ones in the backup]
+    #[arg(long, requires = "to")]
+    old_users: bool,
+}
+
+impl UsersArgs {
+    pub fn purpose(&self) -> SearchPurpose {
+        SearchPurpose::Restore(if self.old_users { RestoredUsers::OfMoment } else { RestoredUsers::Latest })
+    }
+}
 
 /// Builds the state at `when`, or else the latest state. Prints the warnings of the search.
 pub fn find(
@@ -47,6 +63,12 @@ pub fn find(
         SearchError::AmbiguousDate { first, last } => {
             let date = wanted_text(when.expect("only a date can be ambiguous"));
             Refusal { code: AMBIGUOUS_MOMENT, message: ambiguous_date_text(&date, first, last) }
+        }
+        error @ SearchError::NoLatestRoot => {
+            let message = format!(
+                "{error}, because they have no user root with the role root; to restore the users of this moment, add --old-users"
+            );
+            Refusal { code: "refused", message }
         }
         SearchError::NotFound(nearest) => {
             let wanted = when.map_or("its end, because damage hides the latest changes".to_string(), wanted_text);
@@ -86,7 +108,7 @@ pub fn ambiguous_date_text(date: &str, first: Revision, last: Revision) -> Strin
 
 fn nearest_text(NearestPoints { before, after, fallback }: NearestPoints, purpose: SearchPurpose) -> String {
     match (before, after.map(point_text)) {
-        (Some(before), Some(after)) if purpose == SearchPurpose::Restore => {
+        (Some(before), Some(after)) if purpose != SearchPurpose::Keys => {
             format!("the nearest moments are {} and {after}; {}", point_text(before), advice(fallback, before))
         }
         (Some(before), Some(after)) => format!("the nearest moments are {} and {after}", point_text(before)),
@@ -103,7 +125,7 @@ fn advice(fallback: Fallback, point: RestorePoint) -> String {
         Fallback::Ambiguous => "choose the cluster first: raftkv verify shows the moments of each".to_string(),
         Fallback::Latest => "to take it, leave out --to".to_string(),
         Fallback::ByDate => format!(
-            "--to {} takes revision {}, but lacks all later changes, also of users and authentication",
+            "--to {} takes revision {}, but lacks all later changes, perhaps also of users and authentication",
             exact_date(point.date_ms),
             point.revision
         ),
@@ -128,6 +150,11 @@ fn warning_text(warning: SearchWarning, purpose: SearchPurpose) -> String {
              lacks earlier writes; see raftkv manual backups#gaps",
             last_date_ms.map_or_default(|date_ms| format!(" that begins at {}", exact_date(date_ms)))
         ),
+        SearchWarning::LatestAccessKept => {
+            "the users, secrets, roles or quotas have changed since this moment, and the result has the latest ones; \
+             --old-users takes those of the moment"
+                .to_string()
+        }
         SearchWarning::LostAccess(loss) => lost_access_text(&loss),
     }
 }
@@ -137,7 +164,7 @@ fn advice_for_each(clusters: &[EarlierCluster], purpose: SearchPurpose) -> Strin
 }
 
 fn cluster_advice(EarlierCluster { series, last_date_ms }: &EarlierCluster, purpose: SearchPurpose) -> String {
-    match last_date_ms.filter(|_| purpose == SearchPurpose::Restore) {
+    match last_date_ms.filter(|_| purpose != SearchPurpose::Keys) {
         Some(date_ms) => format!("--to {} restores the end of the cluster {series}", exact_date(date_ms)),
         None => format!("raftkv verify shows the moments of the cluster {series}"),
     }

@@ -14,21 +14,27 @@ pub fn advised(said: &str) -> String {
     format!("--to @{}", said.split_once("--to @").expect(said).1.split(' ').next().unwrap())
 }
 
+/// Waits until the backup also has the changes that have made no revision.
+pub fn await_present(site: &Site) {
+    let now_ms = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64;
+    let end_ms = || report(site, "")["spans"].as_array()?.last()?["to"]["date_ms"].as_u64();
+    eventually("the changes are stored", || end_ms() > Some(now_ms));
+}
+
 #[test]
-fn the_advice_keeps_the_last_changes_of_users_and_an_earlier_moment_names_them() {
+fn the_advice_keeps_the_last_changes_of_users_and_a_restore_of_old_users_names_them() {
     let site = site(1);
     site.succeed(&format!("{ROOT_WITH_LONG_TIMEOUT}; raftkv user add root --role root; raftkv user add ada"));
     let service = Service::start_after(&site, ROOT_WITH_LONG_TIMEOUT, "");
     service.await_bases(1);
     site.succeed(&format!("{ROOT_WITH_LONG_TIMEOUT}; raftkv put k v; raftkv user remove ada; raftkv auth enable"));
-    let now_ms = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64;
-    eventually("the changes are stored", || report(&site, "")["spans"][0]["to"]["date_ms"].as_u64() > Some(now_ms));
+    await_present(&site);
     service.stop();
 
     let restore = |to: &str| format!("rm -rf new; raftkv restore backup --data-dir new {to}");
     site.expect(&restore("--to 2"), 1, "to take it, leave out --to");
     assert!(!site.expect(&restore(""), 0, "authentication is on").contains("warning"));
-    site.expect(&restore("--to 1"), 0, "open to everybody; removed users are back: \"ada\";");
+    site.expect(&restore("--to 1 --old-users"), 0, "open to everybody; removed users are back: \"ada\";");
 
     site.succeed("seq 100 >> $(ls backup/*.changes)");
     let refused = site.expect(&restore(""), 1, "also of users and authentication");

@@ -7,6 +7,7 @@ mod history;
 mod losses;
 mod moments;
 mod service;
+mod users;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

@@ -239,7 +239,7 @@ fn the_role_backup_suffices_and_leases_lifetimes_and_users_come_back() {
     );
     site.expect("raftkv backup --follow other", 1, "login_required");
     assert_eq!(site.path("other").read_dir().unwrap().count(), 0);
-    assert_has_lifetimes_and_users(&mut restored(&site, &format!("--to {before}")).0, Some(1));
+    assert_has_lifetimes_and_users(&mut restored(&site, &format!("--to {before} --old-users")).0, Some(1));
 }
 
 /// The directories hold the same writes. One of them is encrypted with the passphrase `golden`.
