@@ -73,10 +73,11 @@ fn one_survivor_becomes_a_cluster_that_other_nodes_join() {
     let mut cluster = stopped();
     fs::remove_dir_all(cluster.data_dir(2)).expect("the directory is lost");
     let said = recovered(recover(&cluster.data_dir(1), &["--yes"]));
-    let start = format!("start its node: raftkv node --id 1 --listen {} --data-dir", cluster.address(1));
+    let start = format!("no TLS: raftkv node --id 1 --listen {} --data-dir", cluster.address(1));
     for expected in ["50 keys recovered", &start, "--join", "before-recovery-"] {
         assert!(said.contains(expected), "{expected:?} is missing: {said}");
     }
+    assert_eq!(said.matches("--certs CERTS_DIR\n").count(), said.matches("raftkv node --id").count(), "{said}");
     // The options still name the old peers.
     cluster.spawn(1);
     assert_has_all(&cluster, 1);

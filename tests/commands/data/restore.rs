@@ -175,14 +175,14 @@ fn the_printed_command_starts_the_new_node() {
     let restored = Command::new(RAFTKV).args(arguments).args(["--cluster", "copy"]).current_dir(folder.path()).output();
     let restored: serde_json::Value = serde_json::from_str(&printed(restored.expect("raftkv runs"))).expect("JSON");
     assert_eq!((restored["keys"].as_u64(), restored["cluster"].as_str()), (Some(KEYS as u64), Some("copy")));
-    let start_again = restored["start"].as_str().expect("it is a command");
+    let start_again = restored["start"].as_str().expect("it is a command").trim_suffix(" --certs CERTS_DIR");
     // The directory is complete even if this can't be printed.
     let full = fs::File::options().write(true).open("/dev/full").expect("Linux has this device");
     let mut again = Command::new(RAFTKV);
     let unprinted = again.args(["restore", "backup", "--data-dir", "other"]).current_dir(folder.path()).stdout(full);
     let unprinted = unprinted.output().expect("raftkv runs");
     let said = String::from_utf8_lossy(&unprinted.stderr).into_owned();
-    assert!(unprinted.status.success() && said.contains("start its node: raftkv node"), "{said}");
+    assert!(unprinted.status.success() && said.contains("no TLS: raftkv node"), "{said}");
     assert!(folder.path().join("other/identity").exists());
     let _node = start(folder.path(), start_again);
     let mut client = client_of(&address);
@@ -190,6 +190,21 @@ fn the_printed_command_starts_the_new_node() {
     let status = client.status(&address).expect("the node answers");
     assert_eq!(status.id, common::id(7));
     assert!(status.cluster.starts_with("copy "), "{}", status.cluster);
+}
+
+#[test]
+fn the_printed_command_starts_no_node_without_tls() {
+    let mut site = common::site::Site::prepare(1).secured().start(&[]);
+    site.succeed("export RAFTKV_CERTS=certs/client; raftkv put k v --timeout-ms 60000; raftkv backup a.backup");
+    site.cluster.kill(1);
+    let said = site.succeed("raftkv restore a.backup --data-dir new --address $NODE");
+    let command = &said[said.find("raftkv node").expect("it prints a command")..];
+    assert!(command.ends_with(" --certs CERTS_DIR\n"), "{said}");
+    assert_ne!(site.shell(command).0, 0);
+
+    let _node = start(&site.path(""), &command.trim().replace("CERTS_DIR", "certs/node1"));
+    eventually("the node serves", || site.shell("raftkv get k --certs certs/client").1 == "v\n");
+    assert!(site.shell("raftkv get k").1.contains("tls_required"));
 }
 
 /// The restored node has the id, the address and the cluster name of an old one.

@@ -33,6 +33,9 @@ use crate::when::When;
 
 /// etcd's clients take revisions as signed numbers, and the new cluster needs headroom for its writes.
 const REVISION_ABOVE_MAX: u64 = 1 << 62;
+/// Each printed command for a node of the new cluster has this option. Neither a backup nor a data directory records whether its
+/// cluster had TLS. A needless option only fails the start, whereas a missing one would open the data to everybody.
+pub const TLS_OPTION: &str = "--certs CERTS_DIR";
 
 // The option that `restore` shares with `recover`. This is no doc comment, because clap would show it as their description.
 #[derive(Args, Debug)]
@@ -236,7 +239,7 @@ impl NewCluster {
 /// The command that starts the new node, for a shell.
 pub fn start_command(id: NodeId, address: &str, data_dir: &Path, cluster: &str) -> String {
     let (data_dir, cluster) = (shell_word(&data_dir.to_string_lossy()), shell_word(cluster));
-    format!("raftkv node --id {id} --listen {address} --data-dir {data_dir} --cluster {cluster}")
+    format!("raftkv node --id {id} --listen {address} --data-dir {data_dir} --cluster {cluster} {TLS_OPTION}")
 }
 
 /// The next step for the owner of `data_dir`.
@@ -245,12 +248,12 @@ pub fn how_to_start(command: &str, data_dir: &Path) -> String {
         "start its node as the owner of the directory, for the packaged service with: systemctl start raftkv"
             .to_string()
     } else {
-        format!("start its node: {command}")
+        format!("start its node, and leave out --certs only if the old cluster had no TLS: {command}")
     }
 }
 
 /// A directory of another user probably belongs to a service. A printed command would start its node without the service's
-/// configuration, and so without TLS.
+/// configuration.
 pub fn is_of_service(data_dir: &Path) -> bool {
     data_dir.metadata().is_ok_and(|about| about.uid() != rustix::process::getuid().as_raw())
 }

@@ -22,7 +22,7 @@ use raftkv_workers::recovered_state::{LostEntries, RecoveredState};
 use super::image_workdir;
 use super::inspect::members_text;
 use crate::Exit;
-use crate::backup::restore::{RevisionArgs, finish, how_to_start, is_of_service, start_command};
+use crate::backup::restore::{RevisionArgs, TLS_OPTION, finish, how_to_start, is_of_service, start_command};
 use crate::input::confirmation;
 use crate::input::interrupt::Interrupt;
 use crate::output::progress::Progress;
@@ -293,7 +293,7 @@ fn say(directory: &ReplacedDirectory, data_dir: &Path) -> Result<Exit, String> {
     let prefix = hold.map(|release| format!("env {HOLD_VARIABLE}={release} ")).unwrap_or_default();
     let command = start_command(node, &address, data_dir, &cluster_name);
     let start = how_to_start(&format!("{prefix}{command}"), data_dir);
-    let join = format!("--cluster {} --join {address}", shell_word(&cluster_name));
+    let join = format!("--cluster {} --join {address} {TLS_OPTION}", shell_word(&cluster_name));
     let [own_start, further_starts] = if is_fenced_against_etcd(data_dir) {
         [
             "start this member as etcd, with its usual flags".to_string(),
