@@ -3,7 +3,7 @@
 //! | option | writing | reading |
 //! |---|---|---|
 //! | `--passphrase` | asks for a new passphrase, twice | asks for the passphrase |
-//! | `--passphrase-file` | the first line of the file is the passphrase | the same |
+//! | `--passphrase-file` | the only line of the file is the passphrase | the first line is, because older versions took such files |
 //! | `--key-file` | uses the key in the file | the same |
 //!
 //! If no option names a key, `RAFTKV_PASSPHRASE_FILE` or `RAFTKV_KEY_FILE` does.
@@ -41,7 +41,7 @@ pub struct KeyArgs {
     #[arg(long)]
     passphrase: bool,
 
-    /// Read the passphrase of an encrypted backup from the first line of this file [env: RAFTKV_PASSPHRASE_FILE]
+    /// Read the passphrase of an encrypted backup from this file. For a new backup, the file must have one line [env: RAFTKV_PASSPHRASE_FILE]
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
 
@@ -95,14 +95,25 @@ impl KeyArgs {
 
 // ---- writing -----------------------------------------------------------------------------------------------
 
+/// The backup that a command writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WrittenBackup {
+    New,
+    /// A continuous backup that has files already. All its files share one passphrase, so that one must stay.
+    Continued,
+}
+
 impl KeyArgs {
     /// Reads the file that an option names, or asks for a new passphrase. So mistakes are reported before the work begins,
     /// and a service asks only once.
-    pub fn for_writing(&self) -> Result<Encryption, String> {
+    pub fn for_writing(&self, backup: WrittenBackup) -> Result<Encryption, String> {
         let key = match self.source(|name| std::env::var_os(name))? {
             None => return Ok(Encryption::None),
             Some(KeySource::Terminal) => EncryptionKey::Passphrase(new_passphrase()?),
-            Some(KeySource::PassphraseFile(path)) => EncryptionKey::Passphrase(passphrase_in(&path)?),
+            Some(KeySource::PassphraseFile(path)) => EncryptionKey::Passphrase(match backup {
+                WrittenBackup::New => new_passphrase_in(&path)?,
+                WrittenBackup::Continued => passphrase_in(&path)?,
+            }),
             Some(KeySource::KeyFile(path)) => EncryptionKey::File(key_in(&path)?),
         };
         Ok(Encryption::With(key))
@@ -170,18 +181,45 @@ fn new_passphrase() -> Result<Password, String> {
     }
 }
 
+fn passphrase_in(path: &Path) -> Result<Password, String> {
+    passphrase_of(&passphrase_text(path)?, path)
+}
+
+/// Only the first line would count, and that of a PEM file or of a commented key is no secret.
+fn new_passphrase_in(path: &Path) -> Result<Password, String> {
+    let text = passphrase_text(path)?;
+    if text[..].split(|byte| *byte == b'\n').skip(1).any(|line| !is_blank(line)) {
+        return Err(format!(
+            "{} has several lines, and only the first one would protect the backup; keep only the line with the passphrase, \
+             or use --key-file",
+            path.display()
+        ));
+    }
+    passphrase_of(&text, path)
+}
+
+/// UTF-16 without a byte-order mark leaves a zero byte after each line end.
+fn is_blank(line: &[u8]) -> bool {
+    line.iter().all(|byte| byte.is_ascii_whitespace() || *byte == 0)
+}
+
 /// The same bytes must give the same passphrase in every version, or a backup becomes unreadable. So a line with a zero
 /// byte or a CR counts as it is, although [`decode_file`] would refuse or split it.
-fn passphrase_in(path: &Path) -> Result<Password, String> {
+fn passphrase_text(path: &Path) -> Result<BytesMut, String> {
     let (mut decoder, mut text) = (Decoder::new(), BytesMut::new());
     let decoded = decoder.decode(&secret_file(path)?, &mut text).and_then(|()| decoder.finish(&mut text));
     decoded.map_err(|_| format!("{}: {UnknownEncoding}", path.display()))?;
+    Ok(text)
+}
+
+/// `text` comes from the file at `path`.
+fn passphrase_of(text: &[u8], path: &Path) -> Result<Password, String> {
     let named = |why| format!("the first line of {} {why}", path.display());
-    let passphrase = passphrase(&text).map_err(named)?;
-    if let Some(oddity) = oddity(first_line(&text)) {
+    let passphrase = passphrase(text).map_err(named)?;
+    if let Some(oddity) = oddity(first_line(text)) {
         print_error(&named(oddity));
     } else {
-        warn_about_secret(first_line(&text), &format!("line 1 of {}", path.display()));
+        warn_about_secret(first_line(text), &format!("line 1 of {}", path.display()));
     }
     Ok(passphrase)
 }
@@ -280,7 +318,7 @@ mod tests {
     }
 
     fn encrypted(key: &KeyArgs) -> Vec<u8> {
-        let mut sealed = key.for_writing().unwrap().begin(Vec::new()).unwrap();
+        let mut sealed = key.for_writing(WrittenBackup::New).unwrap().begin(Vec::new()).unwrap();
         sealed.write_all(CONTENT).unwrap();
         sealed.finish().unwrap()
     }
@@ -309,6 +347,16 @@ mod tests {
             (vec![b'a'; 70_000], "is it the right file?"),
         ] {
             assert!(passphrase_in(file(wrong).path()).unwrap_err().contains(why), "{why}");
+        }
+    }
+
+    #[test]
+    fn empty_lines_after_a_new_passphrase_are_no_further_lines() {
+        for one_line in ["a", "a\n", "a\r\n\r\n \n", "a\0\n\0"] {
+            assert!(new_passphrase_in(file(one_line).path()).is_ok(), "{one_line:?}");
+        }
+        for several in ["a\nb", "a\r\n\r\nb\r\n", "\nb\n"] {
+            assert!(new_passphrase_in(file(several).path()).unwrap_err().contains("several lines"), "{several:?}");
         }
     }
 

@@ -42,6 +42,25 @@ fn an_encrypted_backup_goes_on_only_with_its_passphrase() {
 }
 
 #[test]
+fn only_a_new_backup_refuses_a_passphrase_file_with_several_lines() {
+    let (site, key) = (site(1), "--passphrase-file several");
+    site.succeed("echo first > one; printf 'first\\nsecond\\n' > several");
+    for target in ["./file", "-", "--follow backup", "--every 1h --directory backup"] {
+        site.expect(&format!("raftkv backup {target} {key}"), 2, "several lines");
+    }
+    site.expect("export RAFTKV_PASSPHRASE_FILE=several; raftkv backup ./file", 2, "several lines");
+    assert!(files(&site, "").is_empty() && !site.path("file").exists());
+
+    site.succeed(&format!("raftkv backup ./file --passphrase-file one; raftkv verify file {key}"));
+    let service = Service::start(&site, "--passphrase-file one");
+    service.await_bases(1);
+    service.stop();
+    let service = Service::start(&site, key);
+    await_stored(&site, key, count(&mut site.cluster.client(), 1..=1));
+    service.stop();
+}
+
+#[test]
 fn a_revert_takes_a_moment_of_a_continuous_backup() {
     let site = site(1);
     let service = Service::start(&site, "");
