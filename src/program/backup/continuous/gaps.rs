@@ -3,6 +3,9 @@
 //! A cluster that was reset to old copies soon overtakes the stored changes, and its positions in the log then show an ordinary gap. But
 //! its keys carry revisions. A version from before the gap must be in the stored state too, and so must a key that was created
 //! before the gap. If the cluster's history still reaches back to the stored revision, the two states can be compared whole.
+//!
+//! Nothing else proves the continuity. Both histories use the same terms, and a digest or a checksum can be extended across the gap
+//! only with the missed changes.
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
@@ -85,6 +88,8 @@ pub fn load_first_intact<'a, 'p>(
 pub struct StoredKeys {
     pub cluster: ClusterId,
     revision: Revision,
+    /// The number of changes of users, which make no revision.
+    access_changes: u64,
     versions: HashSet<u64>,
     creations: HashSet<u64>,
 }
@@ -97,8 +102,13 @@ impl StoredKeys {
             return None;
         }
         let (cluster, view) = (replay.position.cluster(), replay.store.view());
-        let mut keys =
-            StoredKeys { cluster, revision: view.revision(), versions: HashSet::new(), creations: HashSet::new() };
+        let mut keys = StoredKeys {
+            cluster,
+            revision: view.revision(),
+            access_changes: view.access().changes(),
+            versions: HashSet::new(),
+            creations: HashSet::new(),
+        };
         let add = |record: RecordParts<'_>| {
             keys.versions.insert(version_hash(record));
             keys.creations.insert(creation_hash(record));
@@ -110,7 +120,7 @@ impl StoredKeys {
     /// `later` is a state of the same cluster.
     pub fn compare(&self, later: &Store) -> Continuity {
         let view = later.view();
-        if view.revision() < self.revision {
+        if view.revision() < self.revision || view.access().changes() < self.access_changes {
             return Continuity::Contradicted;
         }
         let nearest = view.oldest_revision().max(self.revision);

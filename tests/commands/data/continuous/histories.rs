@@ -96,6 +96,17 @@ fn the_keys_show_a_reset_after_the_nodes_have_dropped_their_log() {
 }
 
 #[test]
+fn the_service_notices_a_reset_that_has_lost_only_a_change_of_users() {
+    let mut site = site(1);
+    reset_and_overtake(&mut site, |client| {
+        let arguments = ["role", "add", "lost", "--timeout-ms", "60000", "--server", &client.addresses()[0]];
+        assert!(Command::new(RAFTKV).args(arguments).output().unwrap().status.success());
+    });
+    drop_log(&mut site, &[1]);
+    site.expect(FOLLOW, 1, "changes that the nodes have forgotten");
+}
+
+#[test]
 fn a_gap_without_proof_is_reported_and_the_state_before_it_stays() {
     let mut site = site_with_short_history();
     let service = Service::start(&site, "");
@@ -110,7 +121,18 @@ fn a_gap_without_proof_is_reported_and_the_state_before_it_stays() {
     service.await_log("stays, because later data may have another history", 1);
     await_stored(&site, "", count(&mut site.cluster.client(), 7..=7));
     service.stop();
-    for reader in ["verify backup", "export --from backup --output all", "restore backup --data-dir new"] {
+    let readers = [
+        "verify backup",
+        "export --from backup --output all",
+        "export --from backup --dir folder",
+        "restore backup --data-dir new",
+        "restore backup --data-dir other --to 7 --json",
+        "backup --format etcd --from backup ./converted",
+        "history n --from-backup backup",
+        "diff n --from-backup backup",
+        "revert n --from-backup backup --dry-run",
+    ];
+    for reader in readers {
         site.expect(&format!("raftkv {reader}"), 0, "the continuity is unproven");
     }
     assert_eq!(report(&site, "")["gaps"][0]["continuity"], "unproven");
