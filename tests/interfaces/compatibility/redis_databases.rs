@@ -10,6 +10,8 @@ use crate::common::site::Site;
 use crate::common::{Processes, eventually};
 use crate::compatibility::resp::{Redis, eval};
 
+const AFTER_REFUSED_SELECT: &str = "-ERR the last SELECT was refused";
+
 fn reserved(rest: &str) -> Vec<u8> {
     [&[0xff; 12], rest.as_bytes()].concat()
 }
@@ -29,6 +31,39 @@ fn a_flush_of_one_database_leaves_the_others_alone() {
 }
 
 #[test]
+fn after_a_refused_select_no_command_reaches_the_keys_of_the_old_database() {
+    let cluster = Processes::start(1);
+    let mut redis = Redis::to(&cluster.address(1));
+    redis.expect("SET a kept", "+OK");
+    let script = eval("return redis.call('del', 'a')", "0");
+    for (select, repair) in [("SELECT 16", "SELECT 0"), ("select x", "RESET"), ("SELECT", "SELECT 1;SELECT 0")] {
+        redis.expect(select, "-ERR");
+        for command in ["GET a", "SET a lost", "DEL a", "KEYS *", "DBSIZE", "FLUSHDB", "FLUSHALL", &script] {
+            redis.expect(command, AFTER_REFUSED_SELECT);
+        }
+        redis.expect("MULTI;DEL a;EXEC", "-EXECABORT");
+        redis.expect("PING", "+PONG");
+        redis.expect("PUBLISH news 1", ":0");
+        redis.expect(&format!("{repair};GET a"), "$kept");
+    }
+    redis.expect("MULTI;SELECT 16", "-ERR DB index is out of range");
+    redis.expect("FLUSHDB;EXEC", "-EXECABORT");
+    redis.expect("GET a", "$kept");
+}
+
+#[test]
+fn a_select_before_the_login_does_not_leave_the_client_in_database_0() {
+    let site = Site::prepare(1).start(&[]);
+    site.succeed("RAFTKV_NEW_PASSWORD=secret raftkv user add root --role root; RAFTKV_PASSWORD=secret raftkv auth enable --user root");
+    for (select, answer) in [("SELECT 1", AFTER_REFUSED_SELECT), ("SELECT 0", "+OK")] {
+        let mut redis = Redis::to(&site.cluster.address(1));
+        redis.expect(select, "-NOAUTH");
+        redis.expect("SET a 1", "-NOAUTH");
+        redis.expect("AUTH root secret;SET a 1", answer);
+    }
+}
+
+#[test]
 fn keys_of_a_program_under_the_reserved_prefix_stay_visible_and_bar_select() {
     let cluster = Processes::start(1);
     let key = reserved("redis/1/old");
@@ -36,15 +71,15 @@ fn keys_of_a_program_under_the_reserved_prefix_stay_visible_and_bar_select() {
     let mut redis = Redis::to(&cluster.address(1));
     let refusal = redis.ask("SELECT 1").text;
     assert!(refusal.contains(&format!("\"{}\"; rename them", key.escape_ascii())), "{refusal}");
-    redis.expect("SET a 1;MOVE a 1", "-ERR bad_arguments: the databases 1 to 15 need");
+    redis.expect("SET a 1", AFTER_REFUSED_SELECT);
+    redis.expect("SELECT 0;SET a 1;MOVE a 1", "-ERR bad_arguments: the databases 1 to 15 need");
     redis.expect("MULTI;SELECT 1;SET b 1;EXEC", "-ERR bad_arguments");
     redis.expect(&eval("redis.call('select', 1) redis.call('set', 'b', 1)", "0"), "-ERR bad_arguments");
     ["DBSIZE :2", "KEYS * *2"]
         .iter()
         .filter_map(|pair| pair.rsplit_once(' '))
         .for_each(|(ask, start)| redis.expect(ask, start));
-    redis.expect("FLUSHDB", "-ERR the last SELECT was refused");
-    redis.expect("SELECT 0;FLUSHDB", "-ERR bad_arguments: the store may have keys of other protocols");
+    redis.expect("FLUSHDB", "-ERR bad_arguments: the store may have keys of other protocols");
     cluster.client().delete(key).unwrap();
     redis.expect("SELECT 1", "+OK");
 }

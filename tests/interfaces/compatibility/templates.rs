@@ -38,7 +38,7 @@ pub const REDIS: &Rules = &[
     ("expiry", "EXPIRE <k> <s> <if>|PEXPIRE <k> <ms> <if>|EXPIREAT <k> <date> <if>|PEXPIREAT <k> <date>000 <if>|PERSIST <k>
         |EXPIRE <k> <d><d><d><d><d><d>500 <than> <if>|EXPIRE <k> -1 <than> <than>|TTL <k>|TTL <k>|PTTL <k>|EXPIRETIME <k>|PEXPIRETIME <k>"),
     ("transaction", "MULTI|MULTI|MULTI|EXEC|EXEC|EXEC|EXEC|EXEC|DISCARD|WATCH <k>|WATCH <k>|WATCH <k> <k>|UNWATCH"),
-    ("other", "PING|PING <v>|ECHO <v>|SELECT <i>|SELECT 1|SELECT 0|PUBLISH <k> <v>|<flush>|<wrong>|<setting>|<setting>"),
+    ("other", "PING|PING <v>|ECHO <v>|SELECT <db>|SELECT 1|SELECT 0|PUBLISH <k> <v>|<flush>|<wrong>|<setting>|<setting>"),
     ("scripted", "<string>|<string>|<counter>|<generic>|<expiry>|<expiry>|SELECT <i>|<flush>|ECHO <v>|GET|Nothing|MULTI"),
     ("flush", "FLUSHDB|FLUSHALL async|FLUSHDB x|FLUSHDB SYNC SYNC"),
     ("wrong", "GET|SET <k>|MSET <k> <v> <k>|PING a b|Nothing <k> <v>|EXEC now|SCAN x|READONLY|DEL|SET <k> <v> EX"),
@@ -47,6 +47,7 @@ pub const REDIS: &Rules = &[
     ("k", "a|b|ab|a*|ké|b]"),
     ("v", "<n>|<i>|<i>|''|text|two\r\nlines|é\0"),
     ("i", "0|1|2|3|9|-1|-2|-9|-20|x"),
+    ("db", "0|1|2|3|9"),
     ("n", "1|-7|100|9223372036854775807|-9223372036854775808|9223372036854775808|+1|01|-0|1.0|''"),
     ("f", "0.5|-1.25|3|2e3|+.125|5.|-25E-2|''|x|1e|nan"),
     ("d", "1|2|3|4|5|6|7|8|9"),

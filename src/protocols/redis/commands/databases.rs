@@ -41,8 +41,6 @@ pub struct Scope {
     pub key_prefix: Home,
     pub has_home: bool,
     pub database: u8,
-    /// The last `SELECT` was refused. Some clients go on as if it had succeeded.
-    pub has_refused_select: bool,
 }
 
 fn prefix_of(database: u8) -> Home {
@@ -178,11 +176,6 @@ pub fn flush(call: RespCall) -> PlanResult {
     if call.arguments.len() > 1 || call.arguments.iter().any(|mode| !matches!(keyword(mode).as_str(), "sync" | "async"))
     {
         return Err(RespValue::syntax_error());
-    }
-    if call.scope.has_refused_select {
-        return Err(RespValue::error(
-            "the last SELECT was refused, so this may be the wrong database; send SELECT again",
-        ));
     }
     let (all, is_all) = (KeyRange::default(), call.name == "flushall");
     let reaches_other_protocols = !call.scope.is_confined() && (is_all || call.scope.database == 0);

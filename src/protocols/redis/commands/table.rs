@@ -58,6 +58,13 @@ pub enum Handler {
 }
 
 impl RespCommand {
+    /// Whether the command may read or write the keys of the connection's database.
+    pub fn uses_database(&self) -> bool {
+        const WITHOUT_KEYS: [&str; 9] =
+            ["cluster", "echo", "ping", "publish", "readonly", "readwrite", "role", "script", "time"];
+        matches!(self.handler, Read(_) | Write(_) | Scripting) && !WITHOUT_KEYS.contains(&self.name)
+    }
+
     /// The plan within a transaction or a script. A `SELECT` changes `scope` for the later commands. `None`: the command has no plan.
     pub fn plan(&self, arguments: &[Bytes], host: &dyn PlanHost, scope: &mut Scope) -> Option<CommandPlan> {
         let call = RespCall { name: self.name, arguments, host, scope };

@@ -62,9 +62,11 @@ pub struct Resp {
     connection: u64,
     scope: Scope,
     subscribed: Subscribed,
-    /// The connection uses database 0, and has no key prefix and no subscription. Only then can it take simple
-    /// requests.
+    /// The connection uses database 0, and has no key prefix, no subscription and no refused `SELECT`. Only then can it
+    /// take simple requests.
     is_plain: bool,
+    /// The client may believe that it is in another database than `scope` names.
+    has_refused_select: bool,
     /// The client has lost its key prefix while it used a database above 0. Without a prefix, that database needs the
     /// marker key, which only a `SELECT` puts. So the connection closes, and the client connects and selects again.
     must_reconnect: bool,
@@ -117,6 +119,7 @@ impl Resp {
             scope: Scope::default(),
             subscribed: Subscribed::default(),
             is_plain: true,
+            has_refused_select: false,
             must_reconnect: false,
             name: None,
             version: RespVersion::Two,
@@ -198,11 +201,17 @@ impl Resp {
     }
 
     fn update_is_plain(&mut self) {
-        self.is_plain = self.scope.database == 0 && self.scope.key_prefix.is_none() && self.subscribed.is_empty();
+        self.is_plain = self.scope.database == 0
+            && self.scope.key_prefix.is_none()
+            && self.subscribed.is_empty()
+            && !self.has_refused_select;
     }
 
     /// Looks the command up in the table, and calls its handler. The order of the arms matters.
     fn on_command(&mut self, words: &[Bytes]) -> HandlerResult {
+        if words[0].eq_ignore_ascii_case(b"select") && !self.multi.is_open() {
+            self.begin_select(&words[1..]);
+        }
         let command = table::find(words).map_err(|error| self.multi.on_wrong_command(&words[0], error))?;
         let arguments = &words[1..];
         if !self.subscribed.is_empty()
@@ -223,6 +232,7 @@ impl Resp {
                 login::refuse_unauthenticated(self, RespValue::no_login())
             }
             Handler::Control(run) => run(self, arguments),
+            _ if self.has_refused_select && command.uses_database() => select::refuse_command_on_keys(self),
             _ if self.multi.is_open() => self.multi.queue(command, arguments).map(|queued| self.answer_now(&queued)),
             Handler::Write(_) if deletion::needs_list(command.name, arguments.len(), &*self.host.node) => {
                 deletion::run(self, arguments)
@@ -344,8 +354,7 @@ impl Resp {
             PendingCommand::Deletion(deletion) => deletion.advance(self, &reply.result),
             PendingCommand::Paged(paged) => Ok(paged.on_result(self, &reply.result)),
             PendingCommand::Selection(selection) => match &reply.result {
-                // After an error, some clients go on in their old database, and would write there. After a closed connection,
-                // they connect and select again.
+                // Some clients ignore an error, and never select again. After a closed connection, they connect and select again.
                 Err(error) if is_transient(error.code) => return ReplyRemainder::Close,
                 Err(error) if error.code == ErrorCode::PermissionDenied => Err(RespValue::Error(
                     "NOPERM the user lacks the rights for the databases 1 to 15; see raftkv manual redis".into(),

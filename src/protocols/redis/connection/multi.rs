@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | closed | `MULTI` | open |
 //! | open, aborted | a command for the store | the same, with the command in the queue |
-//! | open | an unknown command, wrong arity, or a full queue | aborted |
+//! | open | an unknown command, wrong arity, a `SELECT` of no database, or a full queue | aborted |
 //! | open, aborted | `EXEC`, `DISCARD`, `RESET` | closed, without watched keys; only an open queue runs |
 
 use std::collections::BTreeMap;
@@ -17,6 +17,7 @@ use raftkv_base::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX};
 
 use super::{HandlerResult, PendingCommand, Resp, scripts};
 use crate::commands::comparisons;
+use crate::commands::databases::parse_number;
 use crate::commands::plan::AnswerShape;
 use crate::commands::table::{self, Handler, RespCommand};
 use crate::resp::value::RespValue;
@@ -68,7 +69,7 @@ impl Multi {
         self.abort(error)
     }
 
-    fn abort(&mut self, error: RespValue) -> RespValue {
+    pub fn abort(&mut self, error: RespValue) -> RespValue {
         if self.is_open() {
             self.state = MultiState::Aborted;
         }
@@ -77,6 +78,8 @@ impl Multi {
 
     pub fn queue(&mut self, command: &'static RespCommand, arguments: &[Bytes]) -> Result<RespValue, RespValue> {
         match command.handler {
+            // Redis would run the later commands in the wrong database.
+            Handler::Select if let Err(error) = parse_number(&arguments[0]) => Err(self.abort(error)),
             Handler::Read(_) | Handler::Write(_) | Handler::Select | Handler::Scripting => {
                 self.push(command, arguments)
             }

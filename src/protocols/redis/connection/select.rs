@@ -1,9 +1,13 @@
 //! `SELECT` outside a transaction or a script. `commands::databases` describes the databases and their marker key.
+//!
+//! Some clients ignore the error of a `SELECT`, and would go on in the wrong database. So after a refused `SELECT`, the connection
+//! refuses each command on keys, until a `SELECT` or a `RESET` succeeds.
 
+use bytes::Bytes;
 use raftkv_api::{Instruction, InstructionResult, KeyRange, Outcome, Request, Scan};
 use raftkv_base::limits::REDIS_LEVEL;
 
-use super::{HandlerResult, PendingCommand, Resp};
+use super::{HandlerResult, PendingCommand, Resp, login};
 use crate::commands::databases::{OCCUPIED, RESERVED, claim, if_marker_key_exists, parse_number, require_level};
 use crate::host::PlanHost;
 use crate::resp::value::RespValue;
@@ -28,8 +32,6 @@ enum SelectStep {
 
 pub fn select(resp: &mut Resp, word: &[u8]) -> HandlerResult {
     let database = parse_number(word)?;
-    // The `SELECT` counts as refused until `use_database` completes it.
-    resp.scope.has_refused_select = true;
     // Only the other databases need a check. Even a client with a key prefix takes the read below if the level seems
     // too low, because a node that has just started knows the level only after a read.
     if database == 0 || (resp.scope.is_confined() && resp.host.level() >= REDIS_LEVEL) {
@@ -40,6 +42,16 @@ pub fn select(resp: &mut Resp, word: &[u8]) -> HandlerResult {
         if_marker_key_exists(Vec::new(), Vec::new()).into(),
         PendingCommand::Selection(PendingSelect { database, step: SelectStep::ReadMarkerKey }),
     )
+}
+
+/// Answers a command on keys after a refused `SELECT`.
+pub fn refuse_command_on_keys(resp: &mut Resp) -> HandlerResult {
+    if resp.host.needs_login() {
+        return login::refuse_unauthenticated(resp, RespValue::no_login());
+    }
+    Err(resp
+        .multi
+        .abort(RespValue::error("the last SELECT was refused, so this may be the wrong database; send SELECT again")))
 }
 
 impl PendingSelect {
@@ -75,9 +87,17 @@ impl PendingSelect {
 }
 
 impl Resp {
+    /// Call this before any check of a `SELECT`. It then counts as refused until [`Resp::use_database`] completes it. The refusal of
+    /// the present database does no harm.
+    pub(super) fn begin_select(&mut self, arguments: &[Bytes]) {
+        let names_present_database = matches!(arguments, [word] if parse_number(word) == Ok(self.scope.database));
+        self.has_refused_select |= !names_present_database;
+        self.update_is_plain();
+    }
+
     pub(super) fn use_database(&mut self, database: u8) {
         self.scope.database = database;
-        self.scope.has_refused_select = false;
+        self.has_refused_select = false;
         self.update_is_plain();
     }
 

@@ -35,12 +35,8 @@ pub fn answer_script_call(
     host: &dyn PlanHost,
 ) -> Result<Bytes, Error> {
     let version = if call.is_resp3 { RespVersion::Three } else { RespVersion::Two };
-    let mut scope = Scope {
-        key_prefix: Home(call.key_prefix.clone()),
-        has_home: call.has_home,
-        database: call.database,
-        ..Scope::default()
-    };
+    let mut scope =
+        Scope { key_prefix: Home(call.key_prefix.clone()), has_home: call.has_home, database: call.database };
     let mut commands = CallRunner { store, host };
     if !call.watched.is_empty() {
         let unchanged = call.watched.iter().cloned().map(|(key, since)| RoutineCondition::Unchanged { key, since });
