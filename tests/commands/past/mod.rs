@@ -2,6 +2,7 @@
 
 mod looking;
 mod reverting;
+mod reverting_ttls;
 
 use std::process::{Command, Output};
 

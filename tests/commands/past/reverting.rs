@@ -62,7 +62,7 @@ fn only_deleted_keys_come_back_unless_their_lease_has_ended() {
     write(&cluster, "PUT p/changed old\nPUT p/deleted old\n");
     write(&cluster, "PUT p/changed new\nDELETE p/deleted\nDELETE p/timed\nPUT p/added new\n");
     client.end_lease(lease).unwrap();
-    let said = expect(&cluster, "revert p/ --only-deleted --to 4 --yes", 6);
+    let said = expect(&cluster, "revert p/ --only-deleted --with-ttls --to 4 --yes", 6);
     assert_has(&said, &["leave  p/session: its lease has ended", "2 to bring back, 0 to change, 0 to delete"]);
     assert_eq!(expect(&cluster, "list --values", 0), "p/added new\np/changed new\np/deleted old\np/timed old\n");
     assert!(client.key_time_left("p/timed").unwrap().is_some());
@@ -123,7 +123,7 @@ fn a_revert_keeps_lifetimes_and_names_the_keys_that_it_cannot_bring_back() {
     client.delete_range(KeyRange::default()).unwrap();
     client.end_lease(ended).unwrap();
 
-    let said = expect(&cluster, &format!("revert  --to {to} --yes"), 6);
+    let said = expect(&cluster, &format!("revert  --to {to} --with-ttls --yes"), 6);
     assert_has(
         &said,
         &["leave  ended: its lease has ended", "leave  over: its lifetime is over", "Reverted 1 key, and left 3"],
@@ -254,7 +254,10 @@ fn a_late_step_notices_a_past_deadline_and_a_changed_lifetime() {
     client.put_expiring("twin", "old", lifetime).unwrap();
     write(&cluster, "DELETE p/lasting\nPUT p/timed new\n");
     expect(&cluster, "quota set p/ --keys 1", 0);
-    assert_has(&expect(&cluster, &format!("revert p/ --to {to} --yes --plan my.plan"), 1), &["quota_exceeded"]);
+    assert_has(
+        &expect(&cluster, &format!("revert p/ --to {to} --with-ttls --yes --plan my.plan"), 1),
+        &["quota_exceeded"],
+    );
     expect(&cluster, "quota remove p/", 0);
     write(&cluster, "TTL 1h PUT p/lasting old\n");
     eventually("the lifetime is over", || client.get("twin").unwrap().is_none());
@@ -320,7 +323,7 @@ fn a_backup_gives_the_old_state_and_only_its_own_cluster_gets_its_lifetimes() {
         &["- p/a old\n+ p/b new\n- p/c old\n+ p/c new\n- p/timed old\nraftkv"],
     );
     assert_has(&expect(&cluster, &format!("revert {from} --to 3"), 1), &["only one moment"]);
-    assert_has(&expect(&cluster, &format!("revert {from} --yes"), 0), &["Reverted 4 keys"]);
+    assert_has(&expect(&cluster, &format!("revert {from} --with-ttls --yes"), 0), &["Reverted 4 keys"]);
     assert_eq!(expect(&cluster, "list --values", 0), before);
     assert!(cluster.client().key_time_left("p/timed").unwrap().is_some());
 

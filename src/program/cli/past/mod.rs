@@ -5,6 +5,7 @@
 //! | `history`, `diff`, `revert` | the commands with these names |
 //! | `backup_history` | `history --from-backup` |
 //! | `comparison` | the keys that differ between an old state and the cluster |
+//! | `lifetimes` | which keys with a TTL or lease a revert may change |
 //! | `plan` | the file in which a revert saves its steps and its progress |
 //! | `steps` | sends the steps of a revert, each under its condition |
 
@@ -12,6 +13,7 @@ mod backup_history;
 mod comparison;
 pub(crate) mod diff;
 pub(crate) mod history;
+mod lifetimes;
 mod plan;
 pub(crate) mod revert;
 mod steps;

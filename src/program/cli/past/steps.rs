@@ -31,6 +31,8 @@ pub enum Obstacle {
     LeaseEnded,
     ForeignLease,
     LiveLease,
+    Ttl,
+    Expired,
     LifetimeOver,
     OtherCluster,
 }
@@ -45,6 +47,14 @@ impl Obstacle {
             Obstacle::LiveLease => {
                 ("live_lease", "it belongs to a live lease, perhaps of a lock; to revert it, name it with --exact")
             }
+            Obstacle::Ttl => (
+                "ttl",
+                "it has or had a TTL, perhaps as a lock; to revert it, name it with --exact, or add --with-ttls",
+            ),
+            Obstacle::Expired => (
+                "expired",
+                "it has expired, and would return without a TTL; to revert it, name it with --exact, or add --with-ttls",
+            ),
             Obstacle::LifetimeOver => ("lifetime_over", "its lifetime is over"),
             Obstacle::OtherCluster => ("other_cluster", "it had a lifetime or a lease in another cluster"),
         }

@@ -15,6 +15,7 @@ use raftkv_client::Client;
 
 use self::report::{Listed, RevertReport};
 use super::comparison::{KeySpace, OldState, StateComparison};
+use super::lifetimes::{Consent, missing_consents};
 use super::plan::{PlanHead, PlanWriter, RevertPlan, RevertStep};
 use super::steps::{BATCH_BYTES_MAX, BATCH_STEPS_MAX, Obstacle, StepSender};
 use super::{Failure, named_keys, run_interruptible};
@@ -27,12 +28,15 @@ use crate::output::progress::Progress;
 use crate::output::values::ValuesArgs;
 use crate::when::When;
 
+/// The plan judges up to this many differences together. Each may need a page of the history.
+const JUDGED_TOGETHER_MAX: usize = 128;
+
 /// Puts the keys below a prefix back as they were at a moment
 #[derive(Args, Debug)]
 #[command(after_help = "\
 The command shows its plan, and asks for confirmation. It writes the old values back, and deletes the keys that did \
-not exist at that moment. It skips a key that a client changes during the revert. It neither creates nor deletes a key of \
-a live lease, such as a lock's key, unless --exact names that key. See raftkv manual undo.
+not exist at that moment. It skips a key that a client changes during the revert. It also skips a key whose lease or TTL \
+it would change, such as a lock's key, unless --exact names that key. See raftkv manual undo.
 
 WHEN is a revision, a duration before now, or a date. A date without a zone is local time.
 
@@ -66,6 +70,10 @@ pub struct RevertArgs {
     #[arg(long)]
     only_deleted: bool,
 
+    /// Also create, delete and change the keys that have or had a TTL. Locks of Redis's clients are such keys
+    #[arg(long)]
+    with_ttls: bool,
+
     /// The moment to go back to
     #[arg(long, value_name = "WHEN", required_unless_present_any = ["from_backup", "resume"], allow_hyphen_values = true)]
     to: Option<When>,
@@ -93,12 +101,22 @@ pub struct RevertArgs {
     plan: Option<PathBuf>,
 
     /// Resume an interrupted revert from its saved plan
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["prefix", "prefix_flag", "exact", "only_deleted", "to", "from_backup", "dry_run", "plan"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["prefix", "prefix_flag", "exact", "only_deleted", "with_ttls", "to", "from_backup", "dry_run", "plan"])]
     resume: Option<PathBuf>,
 
     /// Print one line of JSON for each step, for each skipped key, and for the result
     #[arg(long)]
     json: bool,
+}
+
+impl RevertArgs {
+    fn consent(&self) -> Consent {
+        match (self.exact, self.with_ttls) {
+            (true, _) => Consent::TtlsAndLeases,
+            (false, true) => Consent::Ttls,
+            (false, false) => Consent::Nothing,
+        }
+    }
 }
 
 pub fn run(args: RevertArgs) -> Exit {
@@ -147,29 +165,40 @@ fn plan(
     mut keep: impl FnMut(RevertStep) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let mut leases = BTreeMap::new();
-    while let Some(difference) = comparison.next(client)? {
-        if args.only_deleted && difference.new.is_some() {
-            continue;
+    loop {
+        let differences = next_differences(args, client, comparison)?;
+        if differences.is_empty() {
+            return Ok(());
         }
-        let live_lease = (!args.exact && changes_lease(&difference)).then_some(Obstacle::LiveLease);
-        if let Some(obstacle) = obstacle_of(&difference, comparison, client, &mut leases)?.or(live_lease) {
-            report.leave_alone(&difference.key, difference.old.as_ref(), obstacle);
-            continue;
+        let missing = missing_consents(client, &differences, args.consent())?;
+        for (difference, missing_consent) in differences.into_iter().zip(missing) {
+            if let Some(obstacle) = obstacle_of(&difference, comparison, client, &mut leases)?.or(missing_consent) {
+                report.leave_alone(&difference.key, difference.old.as_ref(), obstacle);
+                continue;
+            }
+            report.step(&difference);
+            keep(RevertStep { is_present: difference.new.is_some(), key: difference.key, old: difference.old })?;
         }
-        report.step(&difference);
-        keep(RevertStep { is_present: difference.new.is_some(), key: difference.key, old: difference.old })?;
     }
-    Ok(())
 }
 
-/// Whether the step would give a key to a lease, or take it from one. Locks, elections and registrations consist of such keys, under
-/// any prefix. Their programs would not notice the step, so a lock could get a second holder.
-fn changes_lease(difference: &Difference) -> bool {
-    let lease_of = |state: &Option<KeyState>| match state.as_ref()?.expiry {
-        PastExpiry::Lease(id) => Some(id),
-        PastExpiry::Never | PastExpiry::DeadlineMs(_) => None,
-    };
-    lease_of(&difference.old) != lease_of(&difference.new)
+/// The next differences that `args` select. The list is empty at the end.
+fn next_differences(
+    args: &RevertArgs,
+    client: &mut Client,
+    comparison: &mut StateComparison,
+) -> Result<Vec<Difference>, Failure> {
+    let (mut differences, mut bytes) = (Vec::new(), 0);
+    while differences.len() < JUDGED_TOGETHER_MAX
+        && bytes < BATCH_BYTES_MAX
+        && let Some(difference) = comparison.next(client)?
+    {
+        if !args.only_deleted || difference.new.is_none() {
+            bytes += difference.cost_bytes();
+            differences.push(difference);
+        }
+    }
+    Ok(differences)
 }
 
 /// `leases` has the verdicts so far.
