@@ -238,7 +238,9 @@ fn an_interrupted_revert_goes_on_after_the_history_has_lost_the_old_versions() {
     let mut plan = std::fs::read(&path).unwrap();
     plan[12..32].fill(0);
     std::fs::write(&path, plan).unwrap();
-    let resumed = objects(&expect(&cluster, "revert --resume my.plan --json", 0));
+    assert_has(&expect(&cluster, "revert --resume my.plan", 1), &["no longer reaches the plan", "go on with --yes"]);
+    assert_eq!(expect(&cluster, "list p/ --count", 0), "1000\n");
+    let resumed = objects(&expect(&cluster, "revert --resume my.plan --json --yes", 0));
     assert_eq!(resumed, [json!({ "result": { "reverted": KEYS, "left_alone": 0 } })]);
     assert_eq!((expect(&cluster, "export p/", 0), plans(&cluster)), (before, Vec::new()));
 }

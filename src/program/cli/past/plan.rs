@@ -173,6 +173,8 @@ pub struct RevertPlan {
     pub steps: u64,
     /// The keys that differ, and have no step.
     pub left_out: u64,
+    /// Whether a step that is not done brings an absent key back.
+    pub brings_keys_back: bool,
     pub progress: PlanProgress,
     file: BufReader<File>,
     /// The number of steps after the position in the file.
@@ -194,12 +196,16 @@ impl RevertPlan {
         let progress = read_progress(&mut file)?;
         let Record::Head(head) = read_record(&mut file)? else { return Err(damaged()) };
         let (mut steps, mut undone_at) = (0, None);
+        let mut brings_keys_back = false;
         let left_out = loop {
             if steps == progress.steps {
                 undone_at = Some(file.stream_position()?);
             }
             match read_record(&mut file)? {
-                Record::RevertStep(_) => steps += 1,
+                Record::RevertStep(step) => {
+                    brings_keys_back |= steps >= progress.steps && !step.is_present;
+                    steps += 1;
+                }
                 Record::End { steps: stated, left_out } if stated == steps => break left_out,
                 Record::Head(_) | Record::End { .. } => return Err(damaged()),
             }
@@ -210,6 +216,7 @@ impl RevertPlan {
             head,
             steps,
             left_out,
+            brings_keys_back,
             progress,
             file,
             unread: steps - progress.steps,

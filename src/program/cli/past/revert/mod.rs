@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use raftkv_api::past::{Difference, KeyState, PastExpiry};
-use raftkv_api::{Applied, ErrorCode};
+use raftkv_api::{Applied, ErrorCode, Instruction};
 use raftkv_base::words::shell_word;
 use raftkv_base::{LeaseId, counted};
 use raftkv_client::Client;
@@ -127,7 +127,7 @@ pub fn run(args: RevertArgs) -> Exit {
         let mut client = args.servers.client(interrupt);
         let done = match (old, &args.resume) {
             (Some(old), _) => revert(&args, old, &mut client, &mut report),
-            (None, path) => resume(path.as_deref().expect("it is the only other way"), &mut client, &mut report),
+            (None, path) => resume(&args, path.as_deref().expect("no other way exists"), &mut client, &mut report),
         };
         report.flush();
         done
@@ -222,7 +222,7 @@ fn obstacle_of(
     })
 }
 
-fn resume(path: &Path, client: &mut Client, report: &mut RevertReport) -> Result<Exit, Failure> {
+fn resume(args: &RevertArgs, path: &Path, client: &mut Client, report: &mut RevertReport) -> Result<Exit, Failure> {
     let (plan, space) = (RevertPlan::open(path)?, KeySpace::from_client(client)?);
     let planned = &plan.head.space;
     if planned.cluster != space.cluster {
@@ -237,6 +237,10 @@ fn resume(path: &Path, client: &mut Client, report: &mut RevertReport) -> Result
     if planned.home != space.home {
         let message = format!("{} is the plan of a user with another home; log in as that user", path.display());
         return Err(Failure::new("plan", message));
+    }
+    if !args.yes && plan.brings_keys_back && super::run(client, Instruction::nothing())?.oldest > plan.head.revision {
+        print_error("the history no longer reaches the plan, so it can't show which keys a client has deleted since");
+        confirmation::ask("Bring back all absent keys of the plan?").map_err(|why| Failure::new("declined", why))?;
     }
     carry_out(plan, client, report)
 }
