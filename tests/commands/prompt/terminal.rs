@@ -65,6 +65,12 @@ fn the_prompt_edits_remembers_completes_and_follows_the_leader() {
     terminal.expect("OK");
     cluster.spawn(leader);
 
+    // The session remembers a write, although the file lacks it.
+    terminal.type_in("\x1b[A");
+    terminal.expect("PUT fruit pear");
+    terminal.type_in("\r");
+    terminal.expect("OK");
+
     // Ctrl-D ends the session with exit status 0.
     terminal.type_in("\x04");
     assert_eq!(terminal.end(), Some(0));
@@ -73,9 +79,11 @@ fn the_prompt_edits_remembers_completes_and_follows_the_leader() {
     let history = state.path().join("raftkv/history");
     let mode = fs::metadata(&history).expect("the history is kept").permissions().mode() & 0o777;
     assert_eq!(mode, 0o600, "the history has mode {mode:o}");
+    let saved = fs::read_to_string(&history).unwrap();
+    assert!(!saved.contains("apple") && !saved.contains("pear"), "{saved}");
     let mut terminal = Terminal::open(&cluster, state.path());
     terminal.type_in("\x1b[A");
-    terminal.expect("PUT fruit pear");
+    terminal.expect("GET fruit");
     terminal.type_in("\x03");
     terminal.expect("> ");
     terminal.type_in("QUIT\r");

@@ -99,12 +99,12 @@ fn a_terminal_asks_for_passwords_and_its_history_has_none() {
     terminal.type_in(&format!("LOGIN ada {}\r", password_of("ada")));
     terminal.expect("LOGIN ada ****************");
     terminal.expect("OK");
-    terminal.type_in("PUT fruit apple\r");
-    terminal.expect("OK");
+    terminal.type_in("GET fruit\r");
+    terminal.expect("(nil)");
     terminal.type_in(&format!("LOGN ada {MARK}\rTXN\rLOGIN ada {MARK}\rABORT\r"));
     terminal.expect("aborted");
     terminal.type_in("QUIT\r");
     assert_eq!(terminal.end(), Some(0));
     let history = fs::read_to_string(state.join("raftkv/history")).unwrap();
-    assert!(history.contains("PUT fruit") && !history.contains(MARK), "{history}");
+    assert!(history.contains("GET fruit") && !history.contains(MARK), "{history}");
 }

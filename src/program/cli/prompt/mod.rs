@@ -51,7 +51,8 @@ Examples:
   printf 'PUT a 1\\nGET a\\n' | raftkv client 127.0.0.1:5001
   raftkv client --stop-on-error < commands.txt
 
-The prompt saves the typed lines in $XDG_STATE_HOME/raftkv/history, or else in ~/.local/state/raftkv/history.
+The prompt saves the typed reads in $XDG_STATE_HOME/raftkv/history, or else in ~/.local/state/raftkv/history. \
+A line that may hold a value stays in memory.
 Exit status: 0 done, 1 refused, 3 unreachable, 4 outcome unknown. A file of commands exits with the highest status \
 of its commands. The prompt exits with 0, even after errors.")]
 pub struct ClientArgs {

@@ -1,13 +1,16 @@
 //! The prompt: line editing, and a history file that only the user can read.
+//!
+//! A value may be a secret. So a line that may hold a value stays in the memory of its session, and never reaches the file.
 
 use std::fs::{DirBuilder, OpenOptions};
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use raftkv_wire::LineCommand;
 use rustix::termios::{QueueSelector, tcflush};
 use rustyline::error::ReadlineError;
-use rustyline::history::FileHistory;
+use rustyline::history::{FileHistory, History};
 use rustyline::{CompletionType, Config, Editor};
 
 use super::completion::Completion;
@@ -31,8 +34,35 @@ pub enum Ask {
 
 pub struct Terminal {
     editor: Editor<Completion, FileHistory>,
-    history: Option<PathBuf>,
+    saved: Option<SavedHistory>,
     input: Input,
+}
+
+/// The lines of the history file. The editor's own history also has the lines with values.
+struct SavedHistory {
+    path: PathBuf,
+    lines: FileHistory,
+}
+
+impl SavedHistory {
+    /// Also gives the saved lines to `editor`.
+    fn open(
+        path: &Path,
+        config: &Config,
+        editor: &mut Editor<Completion, FileHistory>,
+    ) -> rustyline::Result<SavedHistory> {
+        prepare(path)?;
+        let mut lines = FileHistory::with_config(config);
+        lines.load(path)?;
+        editor.load_history(path)?;
+        Ok(SavedHistory { path: path.to_path_buf(), lines })
+    }
+
+    /// Writes the line at once, so that it survives if the session is killed.
+    fn append(&mut self, line: &str) -> rustyline::Result<()> {
+        self.lines.add(line)?;
+        self.lines.append(&self.path)
+    }
 }
 
 enum Input {
@@ -81,13 +111,12 @@ impl Terminal {
             .map_err(io::Error::other)?
             .history_ignore_space(true)
             .build();
-        let mut editor = Editor::with_config(config).map_err(io::Error::other)?;
+        let mut editor = Editor::with_config(config.clone()).map_err(io::Error::other)?;
         editor.set_helper(Some(Completion::new(client)));
-        let history = history_path(|name| std::env::var_os(name).map(PathBuf::from)).filter(|path| {
-            let opened = prepare(path).and_then(|()| editor.load_history(path).map_err(io::Error::other));
-            opened.map_err(|error| print_error(&format!("history is not kept, {}: {error}", path.display()))).is_ok()
+        let saved = history_path(|name| std::env::var_os(name).map(PathBuf::from)).and_then(|path| {
+            SavedHistory::open(&path, &config, &mut editor).inspect_err(|error| report_lost_history(&path, error)).ok()
         });
-        Ok(Terminal { editor, history, input: Input::for_terminal() })
+        Ok(Terminal { editor, saved, input: Input::for_terminal() })
     }
 
     /// Tab must offer the keys of the client's present user.
@@ -131,18 +160,30 @@ impl Terminal {
         }
     }
 
-    /// Writes the line to the history file at once, so that it survives if the session is killed.
     fn remember(&mut self, line: &str) {
         if line.lines().any(may_hold_credentials) {
             return;
         }
-        let added = self.editor.add_history_entry(line).unwrap_or(false);
-        let Some(path) = self.history.as_ref().filter(|_| added) else { return };
-        if let Err(error) = self.editor.append_history(path) {
-            print_error(&format!("history is not kept, {}: {error}", path.display()));
-            self.history = None;
+        let _ = self.editor.add_history_entry(line);
+        if !line.lines().any(may_hold_value)
+            && let Some(saved) = &mut self.saved
+            && let Err(error) = saved.append(line)
+        {
+            report_lost_history(&saved.path, &error);
+            self.saved = None;
         }
     }
+}
+
+fn report_lost_history(path: &Path, error: &ReadlineError) {
+    print_error(&format!("history is not kept, {}: {error}", path.display()));
+}
+
+/// Whether the line writes, or has a condition. A faulty line may be a mistyped write, or a part of a pasted value.
+fn may_hold_value(line: &str) -> bool {
+    let Ok(command) = raftkv_wire::parse_line(line.as_bytes()) else { return true };
+    let LineCommand::Request { request, .. } = command.untraced() else { return false };
+    request.describe().is_write() || request.describe().transaction().is_some()
 }
 
 /// `$XDG_STATE_HOME/raftkv/history`, else `~/.local/state/raftkv/history`; a relative XDG_STATE_HOME counts as
@@ -155,7 +196,7 @@ fn history_path(variable: impl Fn(&str) -> Option<PathBuf>) -> Option<PathBuf> {
 }
 
 /// Creates the file. Sets the folder's mode to 0700 and the file's mode to 0600, even if they existed before, because
-/// the history contains the values that the user typed.
+/// the history names keys, and older versions have also saved values.
 fn prepare(history: &Path) -> io::Result<()> {
     let folder = history.parent().ok_or(io::ErrorKind::InvalidInput)?;
     DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
@@ -177,6 +218,18 @@ mod tests {
         assert_eq!(path(None, Some("/h")), Some("/h/.local/state/raftkv/history".into()));
         assert_eq!(path(Some("relative"), Some("/h")), Some("/h/.local/state/raftkv/history".into()));
         assert_eq!(path(None, None), None);
+    }
+
+    #[test]
+    fn only_a_line_that_reads_is_free_of_values() {
+        let conditions = ["IF VALUE \"v\" DELETE k", "IF VALUE \"v\" k", "IF VALUE \"v\" GET k"];
+        let writes = ["put k v", "TTL 1h PUT k v", "TRACE PUT k v", "@1:2 PUT k v", "ADD k 5", "PTU k v", "pasted"];
+        for line in conditions.into_iter().chain(writes) {
+            assert!(may_hold_value(line), "{line}");
+        }
+        for line in ["GET k", "AT 3 SCAN p/", "TRACE GET k", "WATCH p/", "HISTORY k", "STATUS"] {
+            assert!(!may_hold_value(line), "{line}");
+        }
     }
 
     #[test]
