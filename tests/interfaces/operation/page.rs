@@ -1,8 +1,9 @@
 //! The live page in a browser, at the widths of a desktop and of a phone. `page_problems` covers outages, and `access::page` logins.
 
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
-use raftkv::api::Request;
+use raftkv::api::{Lifetime, Request};
 use raftkv::base::Operation;
 use raftkv::client::Client;
 use serde_json::{Value, json};
@@ -202,6 +203,7 @@ fn the_page_browses_edits_and_restores_keys() {
         browse_a_folder(&browser);
         open_a_database_of_redis(&browser, &site);
     });
+    refuse_to_make_a_key_permanent(&browser, &mut client);
     look_into_prefixes(&browser, &mut client);
     create_a_key_with_a_ttl(&browser, &site);
     refuse_a_rounded_revision(&browser);
@@ -361,6 +363,22 @@ fn restore_a_deleted_key(browser: &Browser, client: &mut Client) {
     browser.click("#close");
     client.delete(MARKUP).unwrap();
     browser.replace_text("#prefix", "");
+}
+
+fn refuse_to_make_a_key_permanent(browser: &Browser, client: &mut Client) {
+    let session = client.put_expiring("session", "v", Lifetime::Ttl(Duration::from_secs(3600))).unwrap();
+    client.delete("session").unwrap();
+    let permanent = client.put("expired", "v").unwrap();
+    client.put_expiring("expired", "v", Lifetime::Ttl(Duration::from_millis(100))).unwrap();
+    eventually("the key expires", || client.get("expired").unwrap().is_none());
+    for (key, revision) in [("session", session), ("expired", permanent)] {
+        browser.evaluate(&format!("import('./page/history.mjs').then((it) => it.openHistory('{key}', () => {{}}))"));
+        browser.shows("#versions", "Restore");
+        browser.click("#versions tr:last-child button");
+        browser.shows("#history-error", &format!("raftkv revert {key} --exact --to {revision}"));
+        assert!(client.get(key).unwrap().is_none());
+        browser.click("#close");
+    }
 }
 
 fn keep_the_bytes_and_the_ttl(browser: &Browser, site: &Site, client: &mut Client) {
