@@ -241,6 +241,9 @@ impl Client {
             return Err(Failure::TryOtherNode(Error::unreachable_at(address, &ErrorKind::ConnectionAborted.into())));
         }
         self.check_cluster(address, &status, failed, deadline)?;
+        if let Some(login) = &self.login {
+            login.homes().check(address, &status).map_err(Failure::Final)?;
+        }
         Ok((channel, status))
     }
 }

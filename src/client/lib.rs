@@ -75,6 +75,7 @@ mod error;
 mod error_policy;
 mod following;
 mod held_lease;
+mod home;
 mod image;
 mod keys;
 mod leases;

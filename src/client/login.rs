@@ -27,6 +27,7 @@ use raftkv_api::{Credentials, ErrorCode, IfNotLeading, Outcome, Reply, Request, 
 
 use super::channel::ask;
 use super::error_policy::LOGIN_GRACE;
+use super::home::KnownHomes;
 use super::session::SessionState;
 use super::{Channel, Client, Deadline, Error};
 
@@ -51,6 +52,7 @@ pub trait CredentialsSource: Debug + Send + Sync {
 pub(super) struct Login {
     /// The client's clones, watchers and leases share the state, and so all get a new secret together.
     state: Arc<Mutex<LoginState>>,
+    homes: Arc<Mutex<KnownHomes>>,
     source: Option<Arc<dyn CredentialsSource>>,
     /// The time and the error of the last failed login.
     failure: Option<(Instant, Error)>,
@@ -75,12 +77,21 @@ impl LoginState {
 
 impl Login {
     fn new(credentials: Credentials, source: Option<Arc<dyn CredentialsSource>>) -> Login {
-        Login { state: Arc::new(Mutex::new(LoginState::new(credentials))), source, failure: None }
+        Login {
+            state: Arc::new(Mutex::new(LoginState::new(credentials))),
+            homes: Arc::default(),
+            source,
+            failure: None,
+        }
     }
 
     /// Each change of the state is a single step, so a panic leaves it valid.
     fn state(&self) -> MutexGuard<'_, LoginState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn homes(&self) -> MutexGuard<'_, KnownHomes> {
+        self.homes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The credentials of the source, if they are readable and differ from `used`.
@@ -155,6 +166,8 @@ impl Client {
 
     /// Like [`Client::with_credentials`], for a client in use. Existing watchers, images, leases and locks keep the old
     /// credentials.
+    ///
+    /// After its user's home has changed, a client fails with [`ErrorCode::BadArguments`]. This method makes it use the new home.
     pub fn set_credentials(&mut self, credentials: Credentials) {
         self.login = Some(Login::new(credentials, None));
         self.node = None;
@@ -247,7 +260,8 @@ impl Client {
         let step_timeout = self.settings.dial_timeout * LOGIN_TIME_FACTOR;
         let (channel, answer) = self.dial_and_ask(address, &request, step_timeout, deadline)?;
         match answer.result {
-            Ok(Outcome::LoggedIn(_)) => {
+            Ok(Outcome::LoggedIn(identity)) => {
+                login.homes().on_login(address, identity.home.clone());
                 *login.state() = LoginState::new(credentials.clone());
                 Ok(channel)
             }

@@ -81,18 +81,31 @@ fn a_refused_login_ends_the_call_at_once() {
 }
 
 #[test]
+fn a_client_and_its_watcher_do_not_follow_their_user_into_another_home() {
+    let cluster = Processes::start(1);
+    let (mut root, mut shop) = (protect(&cluster), client_of(&cluster, "shop"));
+    let mut watcher = shop.watch(Watch::key("a")).unwrap();
+    change(&mut root, AccessChange::SetHome { user: "shop".into(), home: "moved/".into() });
+    root.put("moved/a", "1").unwrap();
+
+    for error in [watcher.next_within(WAIT_MAX).unwrap_err(), shop.put("a", "2").unwrap_err()] {
+        assert!(error.is(ErrorCode::BadArguments), "{error}");
+        assert!(error.message().contains("home has changed from \"shop/\" to \"moved/\""), "{error}");
+    }
+    shop.set_credentials(Credentials::password("shop", "right"));
+    assert_eq!(shop.get("a").unwrap().unwrap().value, "1");
+}
+
+#[test]
 fn a_client_logs_in_again_after_its_user_has_changed_and_waits_for_its_rate() {
     let cluster = Processes::start(1);
     let (mut root, mut shop) = (protect(&cluster), client_of(&cluster, "shop"));
     let user = || "shop".to_string();
     shop.put("a", "1").unwrap();
-    change(&mut root, AccessChange::SetHome { user: user(), home: "moved/".into() });
-    shop.put("a", "2").unwrap();
-    assert_eq!(root.get("moved/a").unwrap().unwrap().value, "2");
 
     // The old session belongs to the removed user.
     change(&mut root, AccessChange::RemoveUser { user: user() });
-    add_user(&mut root, "shop", "home", "new/");
+    add_user(&mut root, "shop", "home", "shop/");
     change(&mut root, AccessChange::SetRate { user: user(), requests_per_second: 10 });
     for count in 1..=20 {
         assert_eq!(shop.add("count", 1).unwrap(), count);

@@ -117,6 +117,17 @@ fn a_waiter_and_an_observer_of_a_lock_go_on_if_the_new_token_comes_just_after_th
 }
 
 #[test]
+fn a_watch_ends_when_the_home_of_its_user_changes() {
+    let site = site();
+    as_root(&site, "raftkv put web/k old; raftkv put moved/k other");
+    let mut watch = start(&site, "watch k --from 1");
+    watch.talk.hear_line_with("old");
+    as_root(&site, "raftkv user set web --home moved/");
+    watch.talk.hear_line_with("the user's home has changed");
+    assert_eq!(watch.end().0, Some(1));
+}
+
+#[test]
 fn a_watch_names_the_fault_of_its_new_certificate_and_goes_on_after_the_repair() {
     let site = Site::prepare(1).secured().start(&[]);
     site.succeed("raftkv certs add certs old; raftkv certs add certs new; cp -r certs/old host");

@@ -16,7 +16,7 @@ use super::transactions::{
     scan_from_proto, scan_to_proto, transaction_from_proto, transaction_to_proto,
 };
 use super::{generated as proto, leases, members, routines, slow, watches, write_groups};
-use crate::access::{Credentials, Identity, Secret};
+use crate::access::{Credentials, Home, Identity, Secret};
 use crate::requests::redis::ScriptCall;
 use crate::{
     Error, ErrorCode, IfNotLeading, ImageChunk, Leader, MemberRequest, Operation, Outcome, Reply, Request, SlowCommand,
@@ -287,6 +287,9 @@ pub(super) fn result_to_response(result: &Result<Outcome, Error>) -> proto::Clie
             response.success = true;
             response.revision = revision_of(outcome).0;
             response.outcome = Some(outcome_to_proto(outcome));
+            if let Outcome::LoggedIn(identity) = outcome {
+                response.home = identity.home.0.clone();
+            }
         }
         Err(error) => {
             response.error = Bytes::copy_from_slice(error.message.as_bytes());
@@ -409,7 +412,7 @@ pub fn reply_from_proto(response: proto::ClientResponse) -> Result<(u64, Reply),
     let result = match response.error_code {
         0 => {
             let outcome = response.outcome.ok_or_else(|| BadFrame::new("an answer with neither outcome nor error"))?;
-            Ok(outcome_from_proto(Revision(response.revision), outcome)?)
+            Ok(outcome_from_proto(Revision(response.revision), outcome, Home(response.home))?)
         }
         number => members::refusal_from_proto(error_from_proto(number, &response.error)?, response.change_refusal),
     };
@@ -425,7 +428,11 @@ fn error_from_proto(number: u32, message: &[u8]) -> Result<Error, BadFrame> {
     })
 }
 
-fn outcome_from_proto(revision: Revision, outcome: proto::client_response::Outcome) -> Result<Outcome, BadFrame> {
+fn outcome_from_proto(
+    revision: Revision,
+    outcome: proto::client_response::Outcome,
+    home: Home,
+) -> Result<Outcome, BadFrame> {
     use proto::client_response::Outcome as Out;
     Ok(match outcome {
         Out::Put(proto::PutDone {}) => Outcome::Put { revision },
@@ -463,7 +470,7 @@ fn outcome_from_proto(revision: Revision, outcome: proto::client_response::Outco
         Out::Slow(list) => Outcome::Slow(Box::new(slow::list_from_proto(list)?)),
         Out::Trace(trace) => Outcome::Trace(trace.timelines.into_iter().map(slow::timeline_from_proto).collect()),
         Out::Members(list) => Outcome::Members(Box::new(members::list_from_proto(list)?)),
-        Out::LoggedIn(user) => Outcome::LoggedIn(Identity { user, ..Identity::default() }.into()),
+        Out::LoggedIn(user) => Outcome::LoggedIn(Identity { user, home, ..Identity::default() }.into()),
         Out::Script(answer) => Outcome::Script(answer),
         Out::Hashed(hash) => Outcome::Hashed(Secret::new(hash)),
     })

@@ -780,6 +780,9 @@ pub struct ClientResponse {
     /// The numbers are those of `ChangeRefusal` in the source, and never change. 0: another reason. An older node omits this field.
     #[prost(uint32, optional, tag = "90")]
     pub change_refusal: ::core::option::Option<u32>,
+    /// The user's home, in an answer `logged_in`. Empty: the user has none, or the node is older than 0.4.0.
+    #[prost(bytes = "bytes", tag = "91")]
+    pub home: ::prost::bytes::Bytes,
     #[prost(
         oneof = "client_response::Outcome",
         tags = "20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 60, 70, 71, 72, 80"

@@ -4,8 +4,8 @@ use super::data::range;
 use super::*;
 use crate::Instruction;
 use crate::access::{
-    AccessChange, AccessMode, AccessQuery, AccessRefusal, AccessReport, AccessStatus, Credentials, Identity, NewUser,
-    Permission, Quota, QuotaInfo, RoleInfo, Rule, Secret, UserInfo,
+    AccessChange, AccessMode, AccessQuery, AccessRefusal, AccessReport, AccessStatus, Credentials, Home, Identity,
+    NewUser, Permission, Quota, QuotaInfo, RoleInfo, Rule, Secret, UserInfo,
 };
 
 /// The names are few, so that a series of changes meets its own users and roles.
@@ -40,7 +40,7 @@ pub fn credentials(random: &mut Random) -> Credentials {
 
 /// A client never learns its caller or its home.
 pub(super) fn identity(random: &mut Random) -> Identity {
-    Identity { user: name(random), ..Identity::default() }
+    Identity { user: name(random), home: Home(name(random).into()), ..Identity::default() }
 }
 
 pub fn access_change(random: &mut Random) -> AccessChange {
