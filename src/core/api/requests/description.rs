@@ -295,8 +295,8 @@ impl<'a> Description<'a> {
         if self.handling != Handling::Read {
             return false;
         }
-        let Subject::List { limit, revision, .. } = self.subject else { return true };
-        (1..=SHORT_READ_KEYS_MAX).contains(&limit) && revision.is_none()
+        let Subject::List { limit, .. } = self.subject else { return true };
+        (1..=SHORT_READ_KEYS_MAX).contains(&limit)
     }
 
     /// Whether the answer comes from a scan, which may visit many more keys than it returns.

@@ -458,6 +458,8 @@ mod tests {
         served.publish(Some(Moment(100)));
         let list = |limit| Request::List { prefix: "".into(), after: None, limit, revision: None };
         assert!(served.reply(&list(10), || Moment(99)).is_some());
+        let later_page = Request::List { prefix: "".into(), after: None, limit: 10, revision: Some(Revision(1)) };
+        assert!(served.reply(&later_page, || Moment(99)).is_some());
         for request in [
             list(0),
             list(1 << 20),
