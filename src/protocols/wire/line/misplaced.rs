@@ -6,6 +6,8 @@
 //! `raftkv client` and `raftkv txn` refuse the line, so `write_put` puts such words in quotes. A node and an import store them, because
 //! the exports of older versions lack these quotes. No message repeats a key or a value, because the messages of scripts end up in logs.
 
+use std::array;
+use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use raftkv_api::Error;
@@ -18,6 +20,8 @@ use super::front::without_modifiers;
 
 /// All options of a line have fewer words together.
 const OPTION_WORDS_MAX: usize = 16;
+/// The longest phrase has four words, and the key may follow it.
+const TRAILING_WORDS_MAX: usize = 5;
 /// Word processors replace hyphens by these characters.
 const DASHES: [char; 6] = ['-', '\u{2010}', '\u{2011}', '\u{2013}', '\u{2014}', '\u{2212}'];
 /// These verbs, and `PUT`, take a key or a prefix as their first argument.
@@ -48,9 +52,6 @@ const PHRASES: &[(&str, Option<&str>)] = &[
     ("exat|pxat NUMBER", None),
     ("keepttl", None),
 ];
-
-/// The first two letters of each phrase.
-const PHRASE_STARTS: [[u8; 2]; 8] = [*b"ex", *b"if", *b"ke", *b"le", *b"nx", *b"px", *b"tt", *b"xx"];
 
 /// The options of `raftkv put` and `etcdctl put` that form no phrase, or whose argument may be missing or faulty.
 const SHELL_OPTIONS: &[(&str, Option<&str>)] = &[
@@ -133,41 +134,54 @@ impl MisplacedOption {
     }
 }
 
-/// A `PUT` whose key and value are both plain words has no option, because an option needs a leading dash or a further word.
-pub(super) fn is_plain_word(text: &[u8]) -> bool {
-    !text.starts_with(b"-") && text.is_ascii() && memchr::memchr(b' ', text).is_none()
+/// Lets the ordinary lines of an export pass. If this is false, [`check_options`] accepts the line that stores `value` under `key`.
+pub(super) fn may_store_option(key: &[u8], value: &[u8]) -> bool {
+    if !is_plain_word(key) {
+        return true;
+    }
+    // An option needs a leading dash or a further word.
+    if is_plain_word(value) {
+        return false;
+    }
+    let begins_word = |at: usize| at == 0 || value[at - 1] == b' ';
+    if !value.is_ascii() || memchr::memchr2_iter(b'-', b'#', value).any(begins_word) {
+        return true;
+    }
+    // Without a comment, a phrase stands at one end of the value. Only an argument in quotes makes it longer.
+    let words = value.split(|byte| *byte == b' ').map(without_semicolons).filter(|word| !word.is_empty());
+    let mut ends = [key].into_iter().chain(words.clone().take(1)).chain(words.rev().take(TRAILING_WORDS_MAX));
+    ends.any(|word| matches!(word, [.., b'"' | b'\'']) || word.split(|byte| *byte == b'=').any(begins_phrase))
+}
+
+fn is_plain_word(text: &[u8]) -> bool {
+    // Without an early exit, the compiler checks many bytes at once.
+    let highest = text.iter().fold(0, |highest, byte| byte.wrapping_sub(b'!').max(highest));
+    highest <= b'~' - b'!' && !text.starts_with(b"-")
+}
+
+fn without_semicolons(mut word: &[u8]) -> &[u8] {
+    while let [start @ .., b';'] = word {
+        word = start;
+    }
+    word
 }
 
 /// Lets the ordinary lines of a large script pass in one scan. Each option has a word that begins with a dash, or begins a phrase.
 fn may_have_option(text: &[u8]) -> bool {
-    if text.is_ascii() && !has_start_of_option(text) {
-        return false;
-    }
     let mut words = text.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'-');
     words.any(|word| word.starts_with(b"-") || begins_phrase(word))
         || (!text.is_ascii() && String::from_utf8_lossy(text).contains(&DASHES[1..]))
 }
 
-/// Whether a later word of `text` begins with a dash or with one of [`PHRASE_STARTS`].
-fn has_start_of_option(text: &[u8]) -> bool {
-    const LOWER_CASE: u8 = 0x20;
-    // Without branches, the compiler checks many bytes at once.
-    text.array_windows().fold(false, |found, &[before, first, second]| {
-        let is_start = |[a, b]: [u8; 2]| (first | LOWER_CASE == a) & (second | LOWER_CASE == b);
-        let is_option = PHRASE_STARTS.into_iter().fold(first == b'-', |any, start| any | is_start(start));
-        found | (is_option & ((before <= b' ') | (before == b'=')))
-    })
-}
-
 fn begins_phrase(word: &[u8]) -> bool {
-    static FIRST_WORDS: LazyLock<Vec<&str>> = LazyLock::new(|| {
+    /// The first words of the phrases, by the five low bits of their first letter. These bits are the same in both cases.
+    static FIRST_WORDS: LazyLock<[Vec<&str>; 32]> = LazyLock::new(|| {
         let first_parts = PHRASES.iter().filter_map(|(phrase, _)| phrase.split(' ').next());
-        let mut words = Vec::from_iter(first_parts.flat_map(|part| part.split('|')));
-        words.sort_unstable();
-        words.dedup();
-        words
+        let words = BTreeSet::from_iter(first_parts.flat_map(|part| part.split('|')));
+        array::from_fn(|bits| words.iter().copied().filter(|word| word.as_bytes()[0] % 32 == bits as u8).collect())
     });
-    FIRST_WORDS.iter().any(|first| first.as_bytes().eq_ignore_ascii_case(word))
+    let Some(letter) = word.first() else { return false };
+    FIRST_WORDS[usize::from(letter % 32)].iter().any(|first| first.as_bytes().eq_ignore_ascii_case(word))
 }
 
 /// `--`, `--name`, `-n`, or a known option with other dashes.
@@ -386,15 +400,6 @@ mod tests {
     }
 
     #[test]
-    fn the_quick_scan_notices_the_start_of_each_phrase() {
-        for word in PHRASES.iter().flat_map(|(phrase, _)| phrase.split(' ').next().unwrap().split('|')) {
-            assert!(has_start_of_option(format!("PUT k v {word}").as_bytes()), "{word}");
-            assert!(has_start_of_option(format!("PUT k v={}", word.to_uppercase()).as_bytes()), "{word}");
-        }
-        assert!(!has_start_of_option(br#"PUT k {"level": "next", "id": "a-b"}"#));
-    }
-
-    #[test]
     fn a_written_put_has_no_option_whichever_words_it_stores() {
         let words =
             ["k", "nx", "ttl", "30s", "ttl=30s", "--ttl", "-n", "\u{2013}ttl", "\"a\"--ttl", "a nx", "a\t--ttl", ""];
@@ -405,5 +410,22 @@ mod tests {
                 assert_eq!(check_options(line.trim_ascii_end()), Ok(()), "{line:?}");
             }
         }
+    }
+
+    #[test]
+    fn a_written_put_has_no_option_at_either_end_of_a_longer_value() {
+        let phrases =
+            ["nx", "IF value != old", "ifeq 'a b c d e f g'", "ttl 5 s", "a=ex 5;", "ttl=5s", "--ttl", "Lease 1f"];
+        let fillers = ["", "k", "get", "; ; ; ; ; ;", "# a b c d e f g", "a b c d e f g", "a  b", "{\"a\": \"b\"}"];
+        let mut quoted = 0;
+        for (key, phrase) in ["k", "ttl", "a b"].into_iter().flat_map(|key| phrases.map(|phrase| (key, phrase))) {
+            for (before, after) in fillers.into_iter().flat_map(|before| fillers.map(|after| (before, after))) {
+                let mut line = bytes::BytesMut::new();
+                crate::write_put(key.as_bytes(), format!("{before} {phrase} {after}").trim().as_bytes(), &mut line);
+                assert_eq!(check_options(line.trim_ascii_end()), Ok(()), "{line:?}");
+                quoted += usize::from(line.ends_with(b"\"\n"));
+            }
+        }
+        assert!(quoted > 500, "only {quoted} values have needed quotes");
     }
 }

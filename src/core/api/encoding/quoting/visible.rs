@@ -33,10 +33,9 @@ pub fn is_seen_whole(text: &[u8], purpose: Purpose) -> bool {
 }
 
 /// Whether `text` has only spaces and visible ASCII characters, as most keys and values do.
-#[inline]
 pub fn is_printable_ascii(text: &[u8]) -> bool {
     // Without an early exit, the compiler checks many bytes at once.
-    text.iter().fold(true, |all, byte| all & matches!(byte, b' '..=b'~'))
+    text.iter().fold(0, |highest, byte| byte.wrapping_sub(b' ').max(highest)) <= b'~' - b' '
 }
 
 /// Returns each character of `text`, and whether a reader sees it.

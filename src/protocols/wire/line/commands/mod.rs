@@ -12,7 +12,7 @@ use super::foreign::{Alternative, instead_of};
 use super::front::Modifiers;
 use super::history::parse_history;
 use super::leases::parse_lease;
-use super::misplaced::{check_options, is_plain_word};
+use super::misplaced::{check_options, may_store_option};
 use super::other_protocols::names_host;
 use super::ranges::{parse_extent, parse_listing, parse_watch};
 use super::replies::LineForm;
@@ -127,7 +127,7 @@ pub fn looks_like_http(line: &[u8]) -> bool {
 /// look like HTTP, or like a line with a misplaced option. The key gets them too if that is not enough.
 pub fn write_put(key: &[u8], value: &[u8], out: &mut BytesMut) {
     let line = out.len();
-    let may_have_option = !is_plain_word(key) || !is_plain_word(value);
+    let may_have_option = may_store_option(key, value);
     let is_misread =
         |out: &BytesMut| looks_like_http(&out[line..]) || (may_have_option && check_options(&out[line..]).is_err());
     out.put_slice(b"PUT ");
