@@ -14,7 +14,7 @@ use orion::hazardous::mac::blake2b::{Blake2b, SecretKey};
 use raftkv_api::access::limits::PASSWORD_BYTES_MAX;
 use raftkv_api::access::{Caller, Secret, TOKEN_PREFIX};
 
-use crate::token_expiry::{Claim, TokenLifetime};
+use crate::token_expiry::{TokenClaim, TokenLifetime};
 
 /// The cost of new hashes, as in etcd. One hash takes about 50 ms.
 pub const COST: u32 = 10;
@@ -126,13 +126,13 @@ pub(crate) fn sign_login(key: &Secret, caller: Caller, until_s: u64) -> String {
 }
 
 /// Reads a signed token, but does not check its signature.
-pub fn unverified_claim(token: &[u8]) -> Option<Claim> {
+pub fn unverified_claim(token: &[u8]) -> Option<TokenClaim> {
     let digits = str::from_utf8(token).ok()?.strip_prefix(SIGNED_PREFIX)?;
     let number = |at: usize| u64::from_str_radix(digits.get(at..at + 16)?, 16).ok();
-    Some(Claim { caller: Caller(number(0)?), until_s: number(16)? })
+    Some(TokenClaim { caller: Caller(number(0)?), until_s: number(16)? })
 }
 
-pub(crate) fn read_signed(key: &Secret, token: &[u8]) -> Option<Claim> {
+pub(crate) fn read_signed(key: &Secret, token: &[u8]) -> Option<TokenClaim> {
     let claim = unverified_claim(token)?;
     orion::util::secure_cmp(sign_login(key, claim.caller, claim.until_s).as_bytes(), token).ok()?;
     Some(claim)

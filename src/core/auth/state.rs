@@ -11,7 +11,7 @@ use crate::items::Items;
 use crate::quotas::Quotas;
 use crate::rights::{Rights, RoleKeys};
 use crate::secrets::{self, TokenRules};
-use crate::token_expiry::Claim;
+use crate::token_expiry::TokenClaim;
 
 static OF_NODE: LazyLock<Rights> = LazyLock::new(|| Rights::unlimited("(node)", Some(Privilege::Node)));
 static OF_RESCUE: LazyLock<Rights> = LazyLock::new(|| Rights::unlimited("(rescue)", None));
@@ -191,7 +191,7 @@ impl Access {
     }
 
     /// The user of a token from [`Access::sign_login`]. The token may have [expired](crate::token_expiry), so check its claim.
-    pub fn identify_signed(&self, token: &[u8], rules: &TokenRules) -> Option<(Identity, Claim)> {
+    pub fn identify_signed(&self, token: &[u8], rules: &TokenRules) -> Option<(Identity, TokenClaim)> {
         let claim = secrets::read_signed(&rules.signing_key(self.signing_key.as_ref()?), token)?;
         Some((self.identity_of(claim.caller)?, claim))
     }

@@ -36,7 +36,7 @@ pub enum TokenLifetime {
 
 /// The signed content of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Claim {
+pub struct TokenClaim {
     pub caller: Caller,
     /// The expiry in Unix seconds.
     pub until_s: u64,
@@ -87,7 +87,7 @@ impl TokenLifetime {
     }
 
     /// Whether a token is live without any renewal. `level` is the cluster's feature level.
-    pub fn admits(self, claim: Claim, now_s: u64, level: u32) -> bool {
+    pub fn admits(self, claim: TokenClaim, now_s: u64, level: u32) -> bool {
         if claim.until_s == NEVER { self.is_unlimited(level) } else { now_s < claim.until_s }
     }
 }
@@ -95,13 +95,13 @@ impl TokenLifetime {
 /// The expiries that one node has extended.
 #[derive(Debug, Default)]
 pub struct TokenRenewals {
-    until_s: BTreeMap<Claim, u64>,
+    until_s: BTreeMap<TokenClaim, u64>,
     swept_s: u64,
 }
 
 impl TokenRenewals {
     /// Judges a token, and renews it if it is live. `level` is the cluster's feature level.
-    pub fn on_use(&mut self, claim: Claim, lifetime: TokenLifetime, now_s: u64, level: u32) -> TokenState {
+    pub fn on_use(&mut self, claim: TokenClaim, lifetime: TokenLifetime, now_s: u64, level: u32) -> TokenState {
         let is_admitted = lifetime.admits(claim, now_s, level);
         let Some(idle_max) = lifetime.idle_max().filter(|_| claim.until_s % 2 == 1) else {
             return if is_admitted { TokenState::Live } else { TokenState::Expired };
@@ -116,7 +116,7 @@ impl TokenRenewals {
         TokenState::Live
     }
 
-    fn renew(&mut self, claim: Claim, idle_max: Duration, now_s: u64) {
+    fn renew(&mut self, claim: TokenClaim, idle_max: Duration, now_s: u64) {
         if now_s.abs_diff(self.swept_s) >= SWEEP_INTERVAL_S {
             self.until_s.retain(|_, until_s| now_s < *until_s);
             self.swept_s = now_s;

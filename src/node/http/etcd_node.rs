@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use raftkv_api::access::{AccessMode, Caller, Identity, Secret};
 use raftkv_api::{CapacityLimit, Error, Request};
-use raftkv_auth::token_expiry::{Claim, TokenState};
+use raftkv_auth::token_expiry::{TokenClaim, TokenState};
 use raftkv_base::{Members, Moment, NodeId, Revision};
 use raftkv_etcd::messages::etcdserverpb::ResponseHeader;
 use raftkv_etcd::{CallAttempt, CallHost, ReadNeeds, ReplyResult, TokenUser};
@@ -52,7 +52,7 @@ struct KnownToken {
     token: Secret,
     identity: Arc<Identity>,
     /// `None` for the permanent token of a program.
-    claim: Option<Claim>,
+    claim: Option<TokenClaim>,
     /// The token is live during this Unix second. So a connection takes the lock of the renewals only once a second.
     live_s: Option<u64>,
 }

@@ -6,15 +6,15 @@ use raftkv_api::access::Caller;
 use raftkv_base::limits::EXPIRING_TOKENS_LEVEL;
 
 use crate::token_expiry::TokenLifetime::{self, EtcdDefault, Fixed, Idle, Unlimited};
-use crate::token_expiry::{Claim, RENEWED_MAX, TokenRenewals, TokenState};
+use crate::token_expiry::{RENEWED_MAX, TokenClaim, TokenRenewals, TokenState};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-fn signed_at(now_s: u64, lifetime: TokenLifetime) -> Claim {
-    Claim { caller: Caller(7), until_s: lifetime.until_s(now_s * 1000, EXPIRING_TOKENS_LEVEL) }
+fn signed_at(now_s: u64, lifetime: TokenLifetime) -> TokenClaim {
+    TokenClaim { caller: Caller(7), until_s: lifetime.until_s(now_s * 1000, EXPIRING_TOKENS_LEVEL) }
 }
 
-fn use_at(now_s: u64, claim: Claim, node: &mut TokenRenewals) -> TokenState {
+fn use_at(now_s: u64, claim: TokenClaim, node: &mut TokenRenewals) -> TokenState {
     node.on_use(claim, EtcdDefault, now_s, EXPIRING_TOKENS_LEVEL)
 }
 
@@ -56,7 +56,7 @@ fn a_token_without_an_expiry_ends_with_the_upgrade_or_with_a_chosen_lifetime() {
 #[test]
 fn a_full_table_renews_no_further_token_until_others_have_ended() {
     let mut node = TokenRenewals::default();
-    let of_user = |number, login_s| Claim { caller: Caller(number), ..signed_at(login_s, EtcdDefault) };
+    let of_user = |number, login_s| TokenClaim { caller: Caller(number), ..signed_at(login_s, EtcdDefault) };
     for number in 0..=RENEWED_MAX as u64 {
         assert_eq!(use_at(200, of_user(number, 0), &mut node), TokenState::Live);
     }
