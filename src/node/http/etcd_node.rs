@@ -322,8 +322,8 @@ impl CallHost for EtcdNode<'_, '_> {
             && self.context.unmatched_certificate().is_some()
     }
 
-    fn check_rules_known(&self, answer: &ReplyResult) -> Result<(), Error> {
-        raftkv_interthread::users::starting::check_rules_known(self.context.shared(), answer)
+    fn check_prefixes_known(&self, answer: &ReplyResult) -> Result<(), Error> {
+        raftkv_interthread::users::starting::check_prefixes_known(self.context.shared(), answer)
     }
 
     fn doubt_about_certificate(&self) -> Option<Error> {

@@ -171,7 +171,7 @@ impl HttpExchange {
                 }
                 None => handled,
             };
-            if is_starting { self.user.after_rules(handled) } else { handled }
+            if is_starting { self.user.after_prefixes(handled) } else { handled }
         });
         self.perform(handled, out, node)
     }

@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use raftkv_api::access::{AccessMode, Caller, Identity};
 use raftkv_api::{Credentials, Error, ErrorCode, Handling, Outcome, ReplyResult, Request};
-use raftkv_interthread::users::starting::{ask_for_rules, depends_on_home};
+use raftkv_interthread::users::starting::{ask_for_prefixes, depends_on_home};
 use raftkv_interthread::users::{UnmatchedCertificate, check_users_confirmed};
 use raftkv_net::RequestContext;
 
@@ -22,7 +22,7 @@ use super::{gateway, token};
 pub struct HttpUser {
     user: RequestUser,
     login: LoginState,
-    /// The open request is that of [`HttpUser::after_rules`].
+    /// The open request is that of [`HttpUser::after_prefixes`].
     awaits_home: bool,
 }
 
@@ -260,17 +260,17 @@ impl HttpUser {
     }
 
     /// Makes the request in `handled` wait for the home of the certificate's user, which a starting node may lack.
-    pub fn after_rules(&mut self, handled: Handled) -> Handled {
+    pub fn after_prefixes(&mut self, handled: Handled) -> Handled {
         self.awaits_home = matches!(self.user, RequestUser::Anonymous(Some(_)))
             && matches!(&handled, Ok(HttpStep::Ask(first, _)) if depends_on_home(first));
         if !self.awaits_home {
             return handled;
         }
-        ask(ask_for_rules(), |answer, _| answer.map_err(Into::into).and(handled))
+        ask(ask_for_prefixes(), |answer, _| answer.map_err(Into::into).and(handled))
     }
 
     #[cold]
-    fn on_rules(&mut self, answer: &mut ReplyResult) {
+    fn on_prefixes(&mut self, answer: &mut ReplyResult) {
         let RequestUser::Anonymous(Some(certificate)) = &self.user else { return };
         match certificate.identify_after(answer) {
             Ok(Some(identity)) => self.user = RequestUser::Named { identity: Arc::new(identity), expires_s: None },
@@ -289,7 +289,7 @@ impl HttpUser {
     /// Each answer of the node passes here, also that to a login.
     pub fn on_reply(&mut self, answer: &mut ReplyResult) {
         if std::mem::take(&mut self.awaits_home) {
-            return self.on_rules(answer);
+            return self.on_prefixes(answer);
         }
         // A poll can wait beyond the expiry. Other answers pass, because an error would misreport an applied write.
         if matches!(answer, Ok(Outcome::Changes { .. }))

@@ -176,8 +176,8 @@ pub trait CallHost {
     fn doubt_about_certificate(&self) -> Option<Error>;
     /// Whether the connection has a certificate, and this node may lack the home of its user.
     fn may_lack_home(&self) -> bool;
-    /// See [`raftkv_interthread::users::starting::check_rules_known`].
-    fn check_rules_known(&self, answer: &ReplyResult) -> Result<(), Error>;
+    /// See [`raftkv_interthread::users::starting::check_prefixes_known`].
+    fn check_prefixes_known(&self, answer: &ReplyResult) -> Result<(), Error>;
     /// Makes a token for `caller`. Returns `None` if the cluster has no signing key yet.
     fn sign_login(&self, caller: Caller) -> Option<String>;
     /// Fails if `caller` lacks a right in `needs`.

@@ -16,7 +16,7 @@ use prost::Message;
 use raftkv_api::{Action, Condition, ErrorCode, Instruction, Outcome, Transaction};
 use raftkv_base::Revision;
 use raftkv_base::limits::VALUE_BYTES_MAX;
-use raftkv_interthread::users::starting::ask_for_rules;
+use raftkv_interthread::users::starting::ask_for_prefixes;
 
 use crate::access::{TokenUse, identify, require_login};
 use crate::redirection::accepts_redirection;
@@ -273,19 +273,19 @@ impl Method {
 /// The first step of each call.
 pub(crate) fn begin(method: Method, cx: &mut Context<'_>) -> StepResult {
     if cx.node.may_lack_home() && METHODS[method.0].precondition == Precondition::Store {
-        return begin_after_rules(method, cx);
+        return begin_after_prefixes(method, cx);
     }
     begin_as_user(method, cx)
 }
 
 /// Follows the rule in [`raftkv_interthread::users::starting`].
 #[cold]
-fn begin_after_rules(method: Method, cx: &mut Context<'_>) -> StepResult {
+fn begin_after_prefixes(method: Method, cx: &mut Context<'_>) -> StepResult {
     if cx.node.leaderless_since().is_some() {
         admit_without_leader(Precondition::Store, cx)?;
     }
-    ask(ask_for_rules(), move |answer, cx| {
-        cx.node.check_rules_known(&answer)?;
+    ask(ask_for_prefixes(), move |answer, cx| {
+        cx.node.check_prefixes_known(&answer)?;
         begin_as_user(method, cx)
     })
 }

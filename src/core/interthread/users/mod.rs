@@ -5,7 +5,7 @@
 //! | file | content |
 //! |---|---|
 //! | `login_gate` | keeps clients out until authentication is on, if the node's options demand logins |
-//! | `starting` | holds the requests whose keys depend on rules that a starting node may lack |
+//! | `starting` | holds the requests whose keys depend on prefixes that a starting node may lack |
 //! | `unverified_peers` | the rule for authentication while peers show no certificate |
 
 pub mod login_gate;
@@ -77,9 +77,9 @@ impl UnmatchedCertificate {
         UnmatchedCertificate { common_name, shared: Arc::clone(shared) }
     }
 
-    /// Looks for the user again, after the `answer` to [`starting::ask_for_rules`].
+    /// Looks for the user again, after the `answer` to [`starting::ask_for_prefixes`].
     pub fn identify_after(&self, answer: &ReplyResult) -> Result<Option<Identity>, Error> {
-        starting::check_rules_known(&self.shared, answer)?;
+        starting::check_prefixes_known(&self.shared, answer)?;
         Ok(self.shared.served.identify_certificate(&self.common_name))
     }
 

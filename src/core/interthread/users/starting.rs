@@ -4,10 +4,12 @@
 //! consensus sees that request: the prefix for Redis, and the home of a certificate's user. A node that has not caught up since its
 //! start may lack both. So every port follows this rule for a client of Redis, and for a client with a certificate:
 //!
-//! 1. While the node has not caught up, the port holds the client's request, and sends the read [`ask_for_rules`] instead.
-//! 2. The port passes the answer to [`check_rules_known`]. It then looks up the prefixes and serves the request, or refuses it.
+//! 1. While the node has not caught up, the port holds the client's request, and sends the read [`ask_for_prefixes`] instead.
+//! 2. The port passes the answer to [`check_prefixes_known`]. It then looks up the prefixes and serves the request, or refuses it.
 //!
 //! A login needs none of this, because it waits like a read.
+//!
+//! The rule does not cover a node that has caught up once, and then lags. That node adds the old prefixes until it has applied a change.
 
 use raftkv_api::access::{AccessMode, AccessQuery, AccessReport};
 use raftkv_api::{Error, ErrorCode, Handling, Instruction, InstructionResult, Outcome, ReplyResult, Request};
@@ -26,24 +28,45 @@ pub fn depends_on_home(request: &Request) -> bool {
 }
 
 /// A read that needs no right. It waits for a leader, and until this node has applied the log, like any other read.
-pub fn ask_for_rules() -> Request {
+pub fn ask_for_prefixes() -> Request {
     Instruction::from(AccessQuery::Status).into()
 }
 
-/// Takes the answer to [`ask_for_rules`]. Succeeds if the node's state has the prefixes now.
-pub fn check_rules_known(shared: &SharedState, answer: &ReplyResult) -> Result<(), Error> {
-    // While the node waits for a snapshot, the leader answers its reads.
-    if shared.served.has_caught_up() || reports_no_rules(answer.as_ref().map_err(Error::clone)?) {
-        return Ok(());
+/// Replaces [`ask_for_prefixes`] for a client of Redis without a certificate, which has no home before its login. The answer then also
+/// suffices for a node that lacks changes of users. But only a cluster without authentication shows its prefix to such a client.
+pub fn ask_for_redis_prefix(shared: &SharedState) -> Request {
+    if shared.served.access_mode() == AccessMode::Off {
+        Instruction::from(AccessQuery::RedisPrefix).into()
+    } else {
+        ask_for_prefixes()
     }
-    let message = "this node has not caught up since its start, so it may lack the prefix for Redis or the user's home; try again, \
-                   or ask another node";
-    Err(Error::new(ErrorCode::NoLeader, message))
 }
 
-/// Whether the cluster has never had a user or a prefix.
-fn reports_no_rules(outcome: &Outcome) -> bool {
+/// Takes the answer to one of these reads. Succeeds if the node's state has the prefixes now.
+pub fn check_prefixes_known(shared: &SharedState, answer: &ReplyResult) -> Result<(), Error> {
+    if shared.served.has_caught_up() {
+        return Ok(());
+    }
+    // While the node waits for a snapshot, the leader answers its reads.
+    match answer {
+        Ok(outcome) if matches_own_state(shared, outcome) => Ok(()),
+        Err(error) if error.code != ErrorCode::LoginRequired => Err(error.clone()),
+        Ok(_) | Err(_) => Err(Error::new(
+            ErrorCode::NoLeader,
+            "this node has not caught up since its start, so it may lack the prefix for Redis or the user's home; try again, or ask \
+             another node",
+        )),
+    }
+}
+
+/// Whether this node's state would give the same report as the leader's. The count of changes covers the users and the prefix.
+fn matches_own_state(shared: &SharedState, outcome: &Outcome) -> bool {
     let Outcome::Routine(result) = outcome else { return false };
     let InstructionResult::Access(report) = &result.returned else { return false };
-    matches!(&**report, AccessReport::Status(status) if status.changes == 0)
+    let access = shared.served.access();
+    match &**report {
+        AccessReport::Status(status) => status.changes == access.changes(),
+        AccessReport::RedisPrefix(prefix) => prefix == access.redis_prefix(),
+        _ => false,
+    }
 }

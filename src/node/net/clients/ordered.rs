@@ -117,7 +117,7 @@ impl OrderedPort {
             RequestPipeline::new(self.node, Arc::clone(&self.limits), Arc::clone(&self.resp_host), number);
         pipeline.admits_redis = !dispatcher.shared().status.conditions.has(NodeCondition::Removed);
         if !dispatcher.shared().served.has_caught_up() {
-            pipeline.await_rules();
+            pipeline.await_prefixes();
         }
         OrderedClient::new(dispatcher.loop_id(), id, remote, pipeline)
     }

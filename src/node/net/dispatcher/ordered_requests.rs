@@ -28,8 +28,8 @@ impl Dispatcher {
     /// different user, reports that login to consensus.
     #[inline(always)]
     pub fn refresh_user(&mut self, client: &mut OrderedClient, certificate_name: impl FnOnce() -> Option<String>) {
-        let is_outdated = client.pipeline.requests.user.is_outdated(&self.shared);
-        if is_outdated && client.pipeline.refresh_user(&self.shared, certificate_name()) {
+        let must_refresh = client.pipeline.must_refresh_user(&self.shared);
+        if must_refresh && client.pipeline.refresh_user(&self.shared, certificate_name()) {
             self.outgoing.push(FromNet::Certified(client.requester()));
         }
     }

@@ -15,6 +15,7 @@
 
 use bytes::Bytes;
 use raftkv_api::{CloseReason, Error, ErrorCode, IfNotLeading, Request, SimpleAction, SimpleRequest};
+use raftkv_interthread::users::starting::depends_on_home;
 use raftkv_wire::protocol::{Next, ReplyLength};
 use raftkv_wire::{CompoundRequest, input};
 
@@ -33,12 +34,7 @@ impl RequestPipeline {
             Detected::Incomplete => {}
             Detected::Lines(lines) => self.protocol = ConnectionProtocol::Lines(lines),
             Detected::Frames(mut frames, first_request) => {
-                let first = frames.on_request(first_request);
-                if let Some(wait) = &mut self.rules_wait {
-                    wait.held = Some(first);
-                } else {
-                    self.take_next(first, admission);
-                }
+                self.take_next(frames.on_request(first_request), admission);
                 self.protocol = ConnectionProtocol::Frames(frames);
             }
             Detected::Redis(mut resp) => {
@@ -63,7 +59,12 @@ impl RequestPipeline {
     /// Decodes requests until the input is incomplete or no slot is free.
     pub(super) fn decode(&mut self, admission: &mut Admission) {
         while !self.phase.is_closing() && self.may_decode() {
-            if !self.input.bytes.is_empty() {
+            if let Some(wait) = &self.prefix_wait {
+                // Only a request from `Protocol::next` can be held, so a waiting connection skips the other parsers.
+                if wait.blocks(&self.protocol) {
+                    return;
+                }
+            } else if !self.input.bytes.is_empty() {
                 self.take_simple_requests(admission);
                 if !self.requests.has_capacity_for_request() {
                     return;
@@ -86,6 +87,12 @@ impl RequestPipeline {
     pub(super) fn take_next(&mut self, next: Next, admission: &mut Admission) -> bool {
         match next {
             Next::Request { request, if_not_leading, length } => {
+                if let Some(wait) = &mut self.prefix_wait
+                    && depends_on_home(&request)
+                {
+                    wait.held = Some(Next::Request { request, if_not_leading, length });
+                    return false;
+                }
                 self.take_request(request, if_not_leading, length, admission)
             }
             Next::Reply(reply) => self.push_encoded(reply),

@@ -21,12 +21,12 @@
 //! | `request_queue` | the order of requests and replies |
 //! | `simple_gets` | decodes and answers simple gets in one pass, without slots |
 //! | `user` | the user of the connection |
-//! | `awaiting_rules` | holds requests until a starting node knows the prefixes of their keys |
+//! | `awaiting_prefixes` | holds requests until a starting node knows the prefixes of their keys |
 //! | `phase` | how near the connection is to its close |
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
-mod awaiting_rules;
+mod awaiting_prefixes;
 mod decoding;
 mod detection;
 mod input;
@@ -50,7 +50,7 @@ use raftkv_wire::protocol::lines;
 
 use crate::dispatcher::write_groups;
 use crate::memory::ledger::UNCOUNTED_BYTES;
-use crate::pipeline::awaiting_rules::RulesWait;
+use crate::pipeline::awaiting_prefixes::PrefixWait;
 use crate::pipeline::detection::Detection;
 use crate::pipeline::input::{InputBuffer, InputState};
 use crate::pipeline::phase::Phase;
@@ -86,7 +86,7 @@ pub struct RequestPipeline {
     /// clients. A connection pool would otherwise get `PONG`, and take the node for healthy.
     pub(crate) admits_redis: bool,
     /// `Some` while the node may lack the prefixes of this connection's keys.
-    rules_wait: Option<Box<RulesWait>>,
+    prefix_wait: Option<Box<PrefixWait>>,
     /// The number of requests that have been decoded so far.
     decoded_requests: u64,
     /// Whether consecutive small writes are joined into one request, a *write group*. This requires that all members of the
@@ -115,7 +115,7 @@ impl RequestPipeline {
             requests: RequestQueue::new(Arc::clone(&limits)),
             phase: Phase::Serving,
             admits_redis: true,
-            rules_wait: None,
+            prefix_wait: None,
             decoded_requests: 0,
             joins_writes: false,
             unconfirmed_from: None,
@@ -140,17 +140,20 @@ impl RequestPipeline {
         self.requests.has_pipelines_level = level >= PIPELINES_LEVEL;
     }
 
+    /// Whether the loop must call [`RequestPipeline::refresh_user`] before the connection decodes.
+    #[inline]
+    pub(crate) fn must_refresh_user(&self, shared: &SharedState) -> bool {
+        self.requests.user.is_outdated(shared) || self.prefix_wait.is_some()
+    }
+
     /// Updates the connection's user after a change of the cluster's users. `certificate_name` is the common name in the
     /// client's verified certificate. Returns whether that certificate has just logged a user in.
     #[cold]
     pub(crate) fn refresh_user(&mut self, shared: &SharedState, certificate_name: Option<String>) -> bool {
         let before = self.caller();
-        self.update_rules_wait(shared);
+        self.update_prefix_wait(shared, certificate_name.is_some());
         let has_requests = !self.requests.is_idle();
         self.requests.user.refresh(shared, certificate_name.as_deref(), has_requests);
-        if self.rules_wait.as_ref().is_some_and(|wait| !wait.is_over()) {
-            self.requests.user.mark_outdated();
-        }
         self.update_protocol_user();
         self.caller() != before && !self.caller().is_anonymous()
     }
@@ -184,7 +187,7 @@ impl RequestPipeline {
         {
             return Ok(OtherSide::Peer(hello));
         }
-        if self.rules_wait.is_some() && self.decode_before_rules(admission, pending).is_break() {
+        if self.prefix_wait.is_some() && self.resume_prefix_wait(admission, pending).is_break() {
             return Ok(OtherSide::Client);
         }
         loop {
@@ -207,6 +210,9 @@ impl RequestPipeline {
             if !has_freed_slot {
                 break;
             }
+        }
+        if self.prefix_wait.is_some() {
+            self.ask_for_prefixes_if_due(admission, pending);
         }
         Ok(OtherSide::Client)
     }

@@ -51,7 +51,7 @@ impl RequestPipeline {
     /// the request queue.
     #[inline]
     pub(crate) fn may_have_simple_gets(&self) -> bool {
-        !self.input.bytes.is_empty() && self.requests.is_idle() && self.rules_wait.is_none()
+        !self.input.bytes.is_empty() && self.requests.is_idle() && self.prefix_wait.is_none()
     }
 
     /// Prepares to answer the simple gets at the front of the input. Returns `None` if an earlier request is still

@@ -91,11 +91,6 @@ impl ConnectionUser {
         self.seen_access_changes != shared.served.access_changes()
     }
 
-    /// Makes the loop call [`ConnectionUser::refresh`] again, even if no user changes. No count of changes reaches this number.
-    pub fn mark_outdated(&mut self) {
-        self.seen_access_changes = u64::MAX;
-    }
-
     /// Applies a change of the cluster's users. The connection's user must not change while requests are open
     /// (`has_requests`). In that case, this method postpones the change of the user: `is_outdated` stays true, and a
     /// later call completes the change.

@@ -2,7 +2,7 @@
 
 use raftkv_api::access::{AccessMode, AccessReport, AccessStatus};
 use raftkv_api::{InstructionResult, RoutineResult};
-use raftkv_interthread::users::starting::ask_for_rules;
+use raftkv_interthread::users::starting::{ask_for_redis_prefix, check_prefixes_known};
 
 use super::*;
 
@@ -14,9 +14,12 @@ fn starting() -> (Node, Arc<SharedState>) {
     (Node::start(NetConfig { shared: Arc::clone(&shared), ..config }), shared)
 }
 
-/// The leader's answer in a cluster with this number of `changes` of the users and the prefix.
-fn rules(changes: u64) -> Reply {
-    let report = AccessReport::Status(AccessStatus { mode: AccessMode::Off, changes });
+/// The leader's answer in a cluster with this prefix for Redis.
+fn prefix(prefix: &'static str) -> Reply {
+    reply_with(AccessReport::RedisPrefix(prefix.into()))
+}
+
+fn reply_with(report: AccessReport) -> Reply {
     let (revision, returned) = (Revision(1), InstructionResult::Access(Box::new(report)));
     let result = RoutineResult { began: revision, revision, oldest: revision, returned };
     Reply { result: Ok(Outcome::Routine(Box::new(result))), leader: None }
@@ -38,26 +41,36 @@ fn a_command_of_redis_runs_without_an_error_once_the_node_has_caught_up() {
     let (node, shared) = starting();
     let mut client = node.connect();
     client.write(GET);
-    answer(&node, &ask_for_rules(), || {
+    answer(&node, &ask_for_redis_prefix(&shared), || {
         shared.served.publish_catching_up();
-        rules(1)
+        prefix("r/")
     });
     assert_that_the_get_runs(&node, &mut client);
 }
 
 #[test]
-fn a_node_without_its_snapshot_serves_redis_only_if_the_cluster_has_no_rules() {
-    let (node, _) = starting();
+fn a_node_without_its_snapshot_serves_redis_only_if_it_has_the_prefix_of_the_leader() {
+    let (node, shared) = starting();
     let mut client = node.connect();
     client.write(GET);
-    answer(&node, &ask_for_rules(), || rules(1));
+    answer(&node, &ask_for_redis_prefix(&shared), || prefix("r/"));
     assert!(client.line().starts_with("-ERR no_leader: this node has not caught up"));
     assert_eq!(client.0.read(&mut [0]).unwrap(), 0);
 
     let mut client = node.connect();
     client.write(GET);
-    answer(&node, &ask_for_rules(), || rules(0));
+    answer(&node, &ask_for_redis_prefix(&shared), || prefix(""));
     assert_that_the_get_runs(&node, &mut client);
+}
+
+#[test]
+fn a_node_without_its_snapshot_knows_the_homes_only_if_it_has_each_change_of_the_users() {
+    let knows_homes = |changes| {
+        let reply = reply_with(AccessReport::Status(AccessStatus { mode: AccessMode::Off, changes }));
+        check_prefixes_known(&SharedState::default(), &reply.result).is_ok()
+    };
+    assert!(knows_homes(0));
+    assert!(!knows_homes(1));
 }
 
 #[test]

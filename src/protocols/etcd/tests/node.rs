@@ -428,7 +428,7 @@ impl CallHost for Follower {
         false
     }
 
-    fn check_rules_known(&self, _: &ReplyResult) -> Result<(), Error> {
+    fn check_prefixes_known(&self, _: &ReplyResult) -> Result<(), Error> {
         Ok(())
     }
 
