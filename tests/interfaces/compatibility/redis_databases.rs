@@ -46,9 +46,13 @@ fn after_a_refused_select_no_command_reaches_the_keys_of_the_old_database() {
         redis.expect("PUBLISH news 1", ":0");
         redis.expect(&format!("{repair};GET a"), "$kept");
     }
-    redis.expect("MULTI;SELECT 16", "-ERR DB index is out of range");
-    redis.expect("FLUSHDB;EXEC", "-EXECABORT");
-    redis.expect("GET a", "$kept");
+    for select in ["SELECT 16", "SELECT 1 2"] {
+        redis.expect(&format!("MULTI;{select}"), "-ERR");
+        redis.expect("FLUSHDB;EXEC", "-EXECABORT");
+        redis.expect("SET a lost", AFTER_REFUSED_SELECT);
+        redis.expect("SELECT 0;GET a", "$kept");
+    }
+    redis.expect("MULTI;SELECT 1;DISCARD;GET a", "$kept");
 }
 
 #[test]
@@ -74,6 +78,8 @@ fn keys_of_a_program_under_the_reserved_prefix_stay_visible_and_bar_select() {
     redis.expect("SET a 1", AFTER_REFUSED_SELECT);
     redis.expect("SELECT 0;SET a 1;MOVE a 1", "-ERR bad_arguments: the databases 1 to 15 need");
     redis.expect("MULTI;SELECT 1;SET b 1;EXEC", "-ERR bad_arguments");
+    redis.expect("SET b 1", AFTER_REFUSED_SELECT);
+    redis.expect("SELECT 0", "+OK");
     redis.expect(&eval("redis.call('select', 1) redis.call('set', 'b', 1)", "0"), "-ERR bad_arguments");
     ["DBSIZE :2", "KEYS * *2"]
         .iter()

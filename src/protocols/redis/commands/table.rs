@@ -21,6 +21,8 @@ pub struct RespCommand {
     /// The number of words, with the name. A negative number is a minimum.
     pub arity: i64,
     pub handler: Handler,
+    /// Whether the command may read or write the keys of the connection's database.
+    pub uses_database: bool,
     /// The arguments, in the notation of [`catalog`].
     pub syntax: &'static str,
     pub summary: &'static str,
@@ -58,11 +60,9 @@ pub enum Handler {
 }
 
 impl RespCommand {
-    /// Whether the command may read or write the keys of the connection's database.
-    pub fn uses_database(&self) -> bool {
-        const WITHOUT_KEYS: [&str; 9] =
-            ["cluster", "echo", "ping", "publish", "readonly", "readwrite", "role", "script", "time"];
-        matches!(self.handler, Read(_) | Write(_) | Scripting) && !WITHOUT_KEYS.contains(&self.name)
+    /// Marks a row whose handler plans like a command on keys, although the command has none.
+    const fn without_keys(self) -> RespCommand {
+        RespCommand { uses_database: false, ..self }
     }
 
     /// The plan within a transaction or a script. A `SELECT` changes `scope` for the later commands. `None`: the command has no plan.
@@ -92,7 +92,8 @@ const fn row(
     syntax: &'static str,
     summary: &'static str,
 ) -> RespCommand {
-    RespCommand { name, arity, handler, syntax, summary }
+    let uses_database = matches!(handler, Read(_) | Write(_) | Scripting);
+    RespCommand { name, arity, handler, uses_database, syntax, summary }
 }
 
 const STRINGS: &[RespCommand] = &[
@@ -170,28 +171,28 @@ const CONNECTION: &[RespCommand] = &[
     row("acl", -2, Setting(login::acl), "WHOAMI", "Names the user of the connection"),
     row("auth", -2, Login(login::auth), "[username] password", "Logs in"),
     row("client", -2, Setting(settings::client), "ID|GETNAME|SETNAME:name", "Names the connection"),
-    row("echo", 2, Read(server::echo), "message", "Repeats a message"),
+    row("echo", 2, Read(server::echo), "message", "Repeats a message").without_keys(),
     row("hello", -1, Login(login::hello), "[version] [AUTH+username+password] [SETNAME:name]", "Chooses RESP 2 or 3"),
-    row("ping", -1, Read(server::echo), "[message]", "Tests the connection"),
+    row("ping", -1, Read(server::echo), "[message]", "Tests the connection").without_keys(),
     row("quit", -1, Control(settings::quit), "", "Ends the connection"),
     row("reset", 1, Control(login::reset), "", "Restores the defaults of the connection"),
     row("select", 2, Select, "index", "Chooses one of 16 databases"),
 ];
 
 const SERVER: &[RespCommand] = &[
-    row("cluster", -2, Read(server::no_cluster), "subcommand", "Says that this is no Redis Cluster"),
+    row("cluster", -2, Read(server::no_cluster), "subcommand", "Says that this is no Redis Cluster").without_keys(),
     row("command", -1, Reporting(|_| Request::Status, catalog::command), "[COUNT|DOCS|INFO|LIST]", "Lists commands"),
     row("config", -2, Reporting(|_| Request::Status, server::config), "GET pattern...", "Reads fixed settings"),
     row("dbsize", 1, Read(databases::dbsize), "", "Counts the keys of the database"),
     row("flushall", -1, Write(databases::flush), "[ASYNC|SYNC]", "Deletes all keys of all databases"),
     row("flushdb", -1, Write(databases::flush), "[ASYNC|SYNC]", "Deletes all keys of the database"),
     row("info", -1, Reporting(|_| Request::Status, info::info), "[section...]", "Describes the node"),
-    row("readonly", 1, Read(server::no_cluster), "", "Says that this is no Redis Cluster"),
-    row("readwrite", 1, Read(server::no_cluster), "", "Says that this is no Redis Cluster"),
-    row("role", 1, Read(server::role), "", "Answers master on each node"),
+    row("readonly", 1, Read(server::no_cluster), "", "Says that this is no Redis Cluster").without_keys(),
+    row("readwrite", 1, Read(server::no_cluster), "", "Says that this is no Redis Cluster").without_keys(),
+    row("role", 1, Read(server::role), "", "Answers master on each node").without_keys(),
     row("sentinel", -2, Reporting(|_| Request::Members, sentinel::sentinel), "subcommand [name]", "Names the leader"),
     row("slowlog", -2, Reporting(slowlog::request, slowlog::slowlog), "GET|LEN|RESET|HELP", "Lists slow requests"),
-    row("time", 1, Read(server::time), "", "Reads the node's time of day"),
+    row("time", 1, Read(server::time), "", "Reads the node's time of day").without_keys(),
 ];
 
 const SCRIPTS: &[RespCommand] = &[
@@ -199,7 +200,8 @@ const SCRIPTS: &[RespCommand] = &[
     row("eval_ro", -3, Scripting, "script numkeys [name...]", "Runs a script that only reads"),
     row("evalsha", -3, Scripting, "sha1 numkeys [name...]", "Runs a loaded script"),
     row("evalsha_ro", -3, Scripting, "sha1 numkeys [name...]", "Runs a loaded script that only reads"),
-    row("script", -2, Scripting, "LOAD:script|EXISTS:sha1|FLUSH", "Manages the loaded scripts of this node"),
+    row("script", -2, Scripting, "LOAD:script|EXISTS:sha1|FLUSH", "Manages the loaded scripts of this node")
+        .without_keys(),
 ];
 
 const PUBSUB: &[RespCommand] = &[
@@ -209,7 +211,8 @@ const PUBSUB: &[RespCommand] = &[
         Write(subscriptions::publish),
         "channel message",
         "Sends a message to the subscribers at all nodes",
-    ),
+    )
+    .without_keys(),
     row(
         "subscribe",
         -2,

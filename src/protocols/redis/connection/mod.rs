@@ -209,11 +209,11 @@ impl Resp {
 
     /// Looks the command up in the table, and calls its handler. The order of the arms matters.
     fn on_command(&mut self, words: &[Bytes]) -> HandlerResult {
-        if words[0].eq_ignore_ascii_case(b"select") && !self.multi.is_open() {
-            self.begin_select(&words[1..]);
-        }
-        let command = table::find(words).map_err(|error| self.multi.on_wrong_command(&words[0], error))?;
+        let command = table::find(words).map_err(|error| self.on_wrong_command(words, error))?;
         let arguments = &words[1..];
+        if let Handler::Select = command.handler {
+            self.begin_select(arguments);
+        }
         if !self.subscribed.is_empty()
             && self.version == RespVersion::Two
             && let Some(answer) = subscriptions::answer_to_subscriber(command.name, arguments)
@@ -232,7 +232,7 @@ impl Resp {
                 login::refuse_unauthenticated(self, RespValue::no_login())
             }
             Handler::Control(run) => run(self, arguments),
-            _ if self.has_refused_select && command.uses_database() => select::refuse_command_on_keys(self),
+            _ if self.has_refused_select && command.uses_database => select::refuse_command_on_keys(self),
             _ if self.multi.is_open() => self.multi.queue(command, arguments).map(|queued| self.answer_now(&queued)),
             Handler::Write(_) if deletion::needs_list(command.name, arguments.len(), &*self.host.node) => {
                 deletion::run(self, arguments)
@@ -253,6 +253,15 @@ impl Resp {
                 self.ask(request(arguments), PendingCommand::Report(report, arguments.to_vec()))
             }
         }
+    }
+
+    /// Returns the answer to a command that the table has refused with `error`.
+    #[cold]
+    fn on_wrong_command(&mut self, words: &[Bytes], error: RespValue) -> RespValue {
+        if words[0].eq_ignore_ascii_case(b"select") {
+            self.note_refused_select();
+        }
+        self.multi.on_wrong_command(&words[0], error)
     }
 
     /// Sends the request for a plan. A plain get, put or delete needs no routine, and becomes the cheaper request of
@@ -361,13 +370,15 @@ impl Resp {
                 )),
                 _ => outcome.and_then(|outcome| selection.advance(self, outcome)),
             },
-            PendingCommand::ExecWithSelect(shape, database) => outcome.map(|outcome| {
-                let answer = shape.of_outcome(outcome, &self.host);
-                if answer != RespValue::NilArray {
-                    self.use_database(database);
-                }
-                Some(answer)
-            }),
+            PendingCommand::ExecWithSelect(shape, database) => {
+                outcome.inspect_err(|_| self.note_refused_select()).map(|outcome| {
+                    let answer = shape.of_outcome(outcome, &self.host);
+                    if answer != RespValue::NilArray {
+                        self.use_database(database);
+                    }
+                    Some(answer)
+                })
+            }
             PendingCommand::Script(pending) => {
                 outcome.and_then(|outcome| pending.finish(self, outcome, out)).map(|()| None)
             }

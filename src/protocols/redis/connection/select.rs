@@ -1,7 +1,7 @@
 //! `SELECT` outside a transaction or a script. `commands::databases` describes the databases and their marker key.
 //!
 //! Some clients ignore the error of a `SELECT`, and would go on in the wrong database. So after a refused `SELECT`, the connection
-//! refuses each command on keys, until a `SELECT` or a `RESET` succeeds.
+//! refuses each command on keys, until a `SELECT` or a `RESET` succeeds. That also holds after a transaction with such a `SELECT`.
 
 use bytes::Bytes;
 use raftkv_api::{Instruction, InstructionResult, KeyRange, Outcome, Request, Scan};
@@ -88,10 +88,17 @@ impl PendingSelect {
 
 impl Resp {
     /// Call this before any check of a `SELECT`. It then counts as refused until [`Resp::use_database`] completes it. The refusal of
-    /// the present database does no harm.
+    /// the present database does no harm. A transaction only queues a valid number, and its `EXEC` decides.
     pub(super) fn begin_select(&mut self, arguments: &[Bytes]) {
-        let names_present_database = matches!(arguments, [word] if parse_number(word) == Ok(self.scope.database));
-        self.has_refused_select |= !names_present_database;
+        let is_harmless =
+            parse_number(&arguments[0]).is_ok_and(|database| database == self.scope.database || self.multi.is_open());
+        if !is_harmless {
+            self.note_refused_select();
+        }
+    }
+
+    pub(super) fn note_refused_select(&mut self) {
+        self.has_refused_select = true;
         self.update_is_plain();
     }
 
