@@ -88,8 +88,7 @@ fn not_enabled() -> CallError {
 /// | `respond_with_token` | the cluster's signing key, if it has none yet | the end |
 pub(crate) fn authenticate(cx: &mut Context<'_>) -> StepResult {
     let AuthenticateRequest { name, password } = take_request(cx)?;
-    let mut credentials = Credentials::password(name, password);
-    credentials.is_optional = true;
+    let credentials = Credentials::password(name, password);
     if cx.node.access_mode() != AccessMode::Off {
         return log_in(credentials);
     }

@@ -95,8 +95,8 @@ pub struct Credentials {
     /// sets it, because a login at another port would outlast the token.
     #[doc(hidden)]
     pub signed_received_s: Option<u64>,
-    /// While authentication is off, an unknown user makes this login have no effect instead of failing. No protocol carries this
-    /// field. The node sets it for clients that rely on this answer of etcd or Redis.
+    /// While authentication is off and no user has a home, an unknown user makes this login have no effect instead of failing. No
+    /// protocol carries this field. The node sets it for Redis's user `default`, whose clients rely on this answer.
     #[doc(hidden)]
     pub is_optional: bool,
 }

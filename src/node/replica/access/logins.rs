@@ -49,6 +49,11 @@ fn unknown_user() -> Error {
     Error::new(ErrorCode::LoginFailed, message)
 }
 
+/// A client with a mistyped or omitted name would work outside its home. Without users, no name can be right.
+fn may_ignore_unknown_user(access: &Access, credentials: &Credentials) -> bool {
+    access.user_count() == 0 || (credentials.is_optional && access.ignores_logins())
+}
+
 /// Empty credentials end the login of a connection.
 fn is_logout(Credentials { user, secret, .. }: &Credentials) -> bool {
     user.is_empty() && secret.expose().is_empty()
@@ -132,8 +137,7 @@ impl Authenticator {
             return Some(reply_without_login(turn, login.recipient));
         }
         if self.mode == AccessMode::Off && !knows_user_of(&turn.state, credentials) {
-            // A client with a mistyped name would work outside its home. Without users, no name can be right.
-            if credentials.is_optional || turn.state.shared().served.access().user_count() == 0 {
+            if may_ignore_unknown_user(&turn.state.shared().served.access(), credentials) {
                 return Some(reply_without_login(turn, login.recipient));
             }
             return Some(finish_login(turn, auditor, login, Err(unknown_user())));
