@@ -25,7 +25,6 @@ fn assert_erased(site: &Site, node: usize) {
         "raftkv revert b --exact --to 2 --yes",
         "raftkv watch a --from 3 --previous --limit 1",
         "etcdctl get a --rev 2",
-        "etcdctl watch a --rev 3 --prev-kv -- false",
     ];
     for reader in refused {
         let said = site.shell(&at(site, node, reader)).1;
@@ -37,6 +36,8 @@ fn assert_erased(site: &Site, node: usize) {
     site.expect(&format!("grep {SECRET} new new.db"), 1, "");
 
     // As in etcd, a watch still gets the events of the compacted revision.
+    let said = site.shell(&at(site, node, "etcdctl watch a --rev 3 --prev-kv -- false")).1;
+    assert!(said.contains("PUT\na\nharmless\n") && !said.contains(SECRET), "at node {node}: {said}");
     let watch = r#"{"create_request":{"key":"YQ==","range_end":"Yw==","start_revision":3,"prev_kv":true}}"#;
     let message = Gateway::watch(&site.http(node), watch).nth(1).unwrap();
     assert_eq!(message["events"].as_array().map(Vec::len), Some(2), "{message}");

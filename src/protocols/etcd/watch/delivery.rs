@@ -149,11 +149,12 @@ impl Delivery {
     /// of its oldest revision, but lacks the previous values of the changed keys. The creation of a key needs no
     /// previous value.
     ///
-    /// If the previous value is missing, the gateway sends the event without `prev_kv`. Within a large revision, the
-    /// gateway behaves like gRPC.
+    /// The events of a client's compacted revision go without `prev_kv`, as in etcd. If another previous value is
+    /// missing, the gateway sends that event without `prev_kv` too. Within a large revision, the gateway behaves like
+    /// gRPC.
     fn lacks_previous_value(&self, revision: Revision, source: EventSource<'_>, dialect: Dialect) -> bool {
         let needs_previous = source.watch.options.with_previous && (dialect == Dialect::Grpc || self.large.is_some());
-        if !needs_previous || revision > source.view.oldest_revision() {
+        if !needs_previous || revision > source.view.oldest_revision() || source.view.compacted() == Some(revision) {
             return false;
         }
         let first_replacement = source.offer_events(revision, None, &mut 0, |event| event.is_creation());

@@ -91,7 +91,14 @@ impl OpenWatch {
         self.check_uncompacted()?;
         let last = events.last().map_or(0, revision_of);
         self.outset.on_allowed(checks, &reading(&self.request.key, &self.request.range_end).into(), last)?;
-        let expected = self.events_until(checks, last);
+        let mut expected = self.events_until(checks, last);
+        // As in etcd, the events of a compacted revision lack `prev_kv` once a trim has dropped those values.
+        let dropped = self.outset.oldest(checks).min(checks.model.latest.compacted.map_or(0, signed));
+        for event in expected.iter_mut().filter(|event| revision_of(event) <= dropped) {
+            if events.iter().any(|sent| sent.kv == event.kv && sent.prev_kv.is_none()) {
+                event.prev_kv = None;
+            }
+        }
         let key_of = |event: &Event| event.kv.as_ref().map(|pair| pair.key.clone());
         let is_in_order = events.is_sorted_by_key(|event| {
             let order = checks.etcd.write_orders.get(&revision_of(event)).zip(key_of(event));
