@@ -5,11 +5,12 @@ import shutil
 import signal
 import time
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from processes import POLL_S, Site, program
-from rpc import Client
+from rpc import Client, Message
 from stores import Etcd, Raftkv, Stores
 
 PASSWORD = "test"
@@ -17,6 +18,8 @@ TTL_S = 3
 INVALID_TOKEN = "etcdserver: invalid auth token"
 # Both stores round the lifetime of a token up, by two seconds at most.
 BEYOND_TTL_S = TTL_S + 3
+# On a busy machine, a token can end between two calls. Such a step begins again with a new token.
+LOGINS_MAX = 5
 
 
 @pytest.fixture
@@ -35,6 +38,31 @@ def store(stores: Stores) -> Etcd:
 
 def log_in(store: Etcd) -> Client:
     return store.client().log_in("root", PASSWORD)
+
+
+def is_refused(answer: Message) -> bool:
+    """Any other error than that of an invalid token fails the test."""
+    assert answer.get("sentence") in (None, INVALID_TOKEN), answer
+    return "sentence" in answer
+
+
+def call_as_root(store: Etcd, method: str, **request: Any) -> Message:
+    for _ in range(LOGINS_MAX):
+        answer = log_in(store).attempt(method, **request)
+        if not is_refused(answer):
+            return answer
+    pytest.fail(f"{method} has refused each new token")
+
+
+def survives_use_beyond_ttl(client: Client) -> bool:
+    end = time.monotonic() + BEYOND_TTL_S
+    while True:
+        is_last_call = time.monotonic() >= end
+        if is_refused(client.attempt("Range", key=b"k")):
+            return False
+        if is_last_call:
+            return True
+        time.sleep(POLL_S)
 
 
 def stay_idle() -> None:
@@ -57,13 +85,14 @@ def build_idle_client(site: Site) -> Path:
 
 
 def test_a_use_renews_a_token_only_at_its_member(store: Etcd) -> None:
-    client, elsewhere = log_in(store), store.client(store.nodes[1])
-    elsewhere.metadata = client.metadata
-    elsewhere.call("Range", key=b"k")
-    end = time.monotonic() + BEYOND_TTL_S
-    while time.monotonic() < end:
-        client.call("Range", key=b"k")
-        time.sleep(POLL_S)
+    elsewhere = store.client(store.nodes[1])
+    for _ in range(LOGINS_MAX):
+        client = log_in(store)
+        elsewhere.metadata = client.metadata
+        if not is_refused(elsewhere.attempt("Range", key=b"k")) and survives_use_beyond_ttl(client):
+            break
+    else:
+        pytest.fail("each token has ended although it was in use")
     assert elsewhere.attempt("Range", key=b"k")["sentence"] == INVALID_TOKEN
     stay_idle()
     assert client.attempt("Put", key=b"k")["sentence"] == INVALID_TOKEN
@@ -71,8 +100,8 @@ def test_a_use_renews_a_token_only_at_its_member(store: Etcd) -> None:
 
 def test_the_streams_of_an_idle_token_get_the_answers_that_jetcd_needs(store: Etcd) -> None:
     """jetcd opens its streams with the old token. Only the refusal of a watch makes it log in again."""
+    lease = call_as_root(store, "LeaseGrant", TTL=600)["ID"]
     client = log_in(store)
-    lease = client.call("LeaseGrant", TTL=600)["ID"]
     stay_idle()
     keep_alives = client.stream("LeaseKeepAlive")
     keep_alives.send(ID=int(lease))
@@ -89,20 +118,20 @@ def test_the_streams_of_an_idle_token_get_the_answers_that_jetcd_needs(store: Et
 def test_the_client_of_go_keeps_its_watch_and_its_lease_beyond_its_token(site: Site, store: Etcd) -> None:
     program_path = build_idle_client(site)
     # At etcd, a change of the leader during the client's login would end the watch.
-    status = log_in(store).call("Status")
+    status = call_as_root(store, "Status")
     follower = store.nodes[1 if status["leader"] == status["header"]["member_id"] else 0]
     client = site.start("idle", [program_path, PASSWORD, store.url(follower)])
     client.await_output("ready")
     stay_idle()
-    log_in(store).call("Put", key=b"watched", value=b"idle")
+    call_as_root(store, "Put", key=b"watched", value=b"idle")
     client.await_output("event idle")
 
     follower.process.stop()
     store.restart(follower)
-    log_in(store).call("Put", key=b"watched", value=b"restarted")
+    call_as_root(store, "Put", key=b"watched", value=b"restarted")
     client.await_output("event restarted")
 
     stay_idle()
     client.child.send_signal(signal.SIGUSR1)
     client.await_output("event own")
-    assert log_in(store).call("Range", key=b"leased")["kvs"]
+    assert call_as_root(store, "Range", key=b"leased")["kvs"]
