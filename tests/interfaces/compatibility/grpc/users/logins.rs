@@ -66,7 +66,7 @@ fn a_trial_refuses_nothing_and_tokens_mean_nothing_while_authentication_is_off()
     guarded.add_with_rules("ada", &[]);
     let (mut ada, mut anonymous) = (guarded.log_in("ada", 1), guarded.anonymous(1));
     assert_eq!(ada.range(RangeRequest { serializable: true, ..range_of("a") }).count, 0);
-    guarded.site.cluster.await_log(1, r#"the user "ada" may not read the key "a""#, 1);
+    guarded.site.cluster.await_log(1, r#"the user "ada" may not read a range of keys"#, 1);
     let stream = anonymous.watch(watch_of(range_of("a")));
     guarded.change(AccessChange::SetMode(AccessMode::On));
     assert_eq!(anonymous.end_of(stream), ended(3, "etcdserver: user name is empty"));
