@@ -19,7 +19,7 @@ const VISITED_ITEMS_MAX: usize = 64 * 1024;
 
 /// The auxiliary items that the chunks have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Items {
+enum IncludedItems {
     None,
     AllAfterRecords,
     LifetimesBeforeRecords,
@@ -31,7 +31,7 @@ pub struct ChunkMaker {
     state: Frozen,
     /// Only records with this prefix get into the chunks.
     prefix: Bytes,
-    items: Items,
+    items: IncludedItems,
     cursor: AuxiliaryCursor,
     /// The number of chunks so far.
     chunks: u32,
@@ -48,14 +48,14 @@ impl ChunkMaker {
     /// Only the records with this prefix get into the chunks. So the digest of the state is not that of the records.
     pub fn with_prefix(mut state: Frozen, prefix: Bytes) -> ChunkMaker {
         state.begin_taking(&prefix);
-        let items = if prefix.is_empty() { Items::AllAfterRecords } else { Items::None };
+        let items = if prefix.is_empty() { IncludedItems::AllAfterRecords } else { IncludedItems::None };
         let cursor = AuxiliaryCursor::default();
         ChunkMaker { state, prefix, items, cursor, chunks: 0, records: 0, is_complete: false }
     }
 
     /// Like [`ChunkMaker::with_prefix`]. The reader learns each key's lifetime before its record.
     pub fn for_export(state: Frozen, prefix: Bytes) -> ChunkMaker {
-        ChunkMaker { items: Items::LifetimesBeforeRecords, ..ChunkMaker::with_prefix(state, prefix) }
+        ChunkMaker { items: IncludedItems::LifetimesBeforeRecords, ..ChunkMaker::with_prefix(state, prefix) }
     }
 
     /// Makes the next chunk. `about` describes the state, and is the first chunk.
@@ -68,12 +68,12 @@ impl ChunkMaker {
         }
         let mut chunk = Vec::with_capacity(SNAPSHOT_CHUNK_BYTES + BLOCK_BYTES as usize);
         chunk.resize(CHUNK_HEADER_BYTES, 0);
-        let are_items_next = self.items == Items::LifetimesBeforeRecords && self.records == 0;
+        let are_items_next = self.items == IncludedItems::LifetimesBeforeRecords && self.records == 0;
         let kind = if are_items_next && (self.put_items(&mut chunk) || number == 1) {
             ChunkKind::Auxiliary
         } else if self.put_records(&mut chunk) {
             ChunkKind::Records
-        } else if self.items == Items::AllAfterRecords && self.put_items(&mut chunk) {
+        } else if self.items == IncludedItems::AllAfterRecords && self.put_items(&mut chunk) {
             ChunkKind::Auxiliary
         } else {
             chunk.extend_from_slice(&self.records.to_be_bytes());
@@ -115,7 +115,7 @@ impl ChunkMaker {
                 return false;
             }
             visited += 1;
-            if self.items == Items::AllAfterRecords || states_lifetime(item, &self.prefix) {
+            if self.items == IncludedItems::AllAfterRecords || states_lifetime(item, &self.prefix) {
                 put_item(chunk, item);
             }
             true
@@ -169,7 +169,7 @@ mod tests {
             assert_eq!(matches!(content, ChunkContent::End { .. }), maker.is_complete());
             assert_eq!(
                 matches!(content, ChunkContent::Auxiliary(_)),
-                chunks == 1 && maker.items == Items::LifetimesBeforeRecords
+                chunks == 1 && maker.items == IncludedItems::LifetimesBeforeRecords
             );
             chunks += 1;
         }

@@ -18,14 +18,14 @@ const MEMORY_BYTES_MAX: u64 = 32 * 1024 * 1024;
 #[derive(Default)]
 pub struct Spool {
     open_block: Vec<u8>,
-    blocks: VecDeque<Block>,
+    blocks: VecDeque<SpooledBlock>,
     /// The size of all ended blocks.
     bytes: u64,
     file: Option<File>,
     file_bytes: u64,
 }
 
-enum Block {
+enum SpooledBlock {
     InMemory(Vec<u8>),
     InFile { offset: u64, bytes: usize },
 }
@@ -43,11 +43,11 @@ impl Spool {
         let bytes = self.open_block.len();
         self.bytes += bytes as u64;
         if self.bytes <= MEMORY_BYTES_MAX {
-            self.blocks.push_back(Block::InMemory(self.open_block.clone()));
+            self.blocks.push_back(SpooledBlock::InMemory(self.open_block.clone()));
         } else {
             let file = self.file.take().map_or_else(tempfile::tempfile, Ok).map_err(refusal)?;
             self.file.insert(file).write_all_at(&self.open_block, self.file_bytes).map_err(refusal)?;
-            self.blocks.push_back(Block::InFile { offset: self.file_bytes, bytes });
+            self.blocks.push_back(SpooledBlock::InFile { offset: self.file_bytes, bytes });
             self.file_bytes += bytes as u64;
         }
         self.open_block.clear();
@@ -58,8 +58,8 @@ impl Spool {
     pub fn take_block(&mut self, mut take: impl FnMut(&[u8], &[u8])) -> Result<bool, Refusal> {
         let block = match self.blocks.pop_front() {
             None => return Ok(false),
-            Some(Block::InMemory(block)) => block,
-            Some(Block::InFile { offset, bytes }) => {
+            Some(SpooledBlock::InMemory(block)) => block,
+            Some(SpooledBlock::InFile { offset, bytes }) => {
                 let mut block = vec![0; bytes];
                 let file = self.file.as_ref().expect("the block was written to the file");
                 file.read_exact_at(&mut block, offset).map_err(refusal)?;
