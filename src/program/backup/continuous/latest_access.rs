@@ -2,9 +2,10 @@
 //!
 //! A restore undoes a mistake in the keys. It must not also undo the removal of a user, a password, a token or a right. Such changes
 //! make no revision, so they are easy to miss. By default, the earlier keys therefore get the latest users, roles and quotas.
+//! [`super::key_spaces`] chooses the homes and the Redis prefix.
 
 use bytes::Bytes;
-use raftkv_api::access::{AccessChange, AccessMode, AccessQuery, AccessReport, Caller};
+use raftkv_api::access::{AccessChange, AccessMode, AccessQuery, AccessReport, Caller, UserInfo};
 use raftkv_auth::Access;
 use raftkv_kv::Store;
 
@@ -37,11 +38,9 @@ impl LatestAccess {
         LatestAccess { rules, level }
     }
 
-    /// Ignores the signing key and the counters, which also change without an operator.
+    /// Ignores the Redis prefix.
     pub fn differs_from(&self, earlier: &Access) -> bool {
-        let is_compared = |item: &&Bytes| Access::has_backup_tag_of(item) && Access::mode_in(item).is_none();
-        self.rules.mode() != earlier.mode()
-            || self.rules.items().filter(is_compared).ne(earlier.items().filter(is_compared))
+        self.rules.mode() != earlier.mode() || users_roles_and_quotas(&self.rules) != users_roles_and_quotas(earlier)
     }
 
     /// An intruder or a mistake may have turned authentication off, and the restore is meant to undo that.
@@ -54,14 +53,30 @@ impl LatestAccess {
 
     /// The effect of restoring `earlier` in place of these users.
     pub fn loss_with(&self, earlier: &Access) -> LostAccess {
-        let AccessReport::Users(users) = earlier.describe(&AccessQuery::Users) else {
-            unreachable!("the list of users is never refused")
-        };
+        let users = users_of(earlier);
         LostAccess {
             disables_authentication: self.rules.mode() == AccessMode::On && earlier.mode() != AccessMode::On,
             revived_users: users.into_iter().map(|user| user.name).filter(|name| !self.rules.has_user(name)).collect(),
         }
     }
+}
+
+pub fn users_of(access: &Access) -> Vec<UserInfo> {
+    let AccessReport::Users(users) = access.describe(&AccessQuery::Users) else {
+        unreachable!("the list of users is never refused")
+    };
+    users
+}
+
+/// Leaves out the signing key and the counters, which also change without an operator.
+fn users_roles_and_quotas(access: &Access) -> Vec<&Bytes> {
+    let is_compared = |item: &&Bytes| Access::has_backup_tag_of(item) && Access::mode_in(item).is_none();
+    let mut items = Vec::from_iter(access.items().filter(is_compared));
+    // The Redis prefix is the last item.
+    if !access.redis_prefix().is_empty() {
+        items.pop();
+    }
+    items
 }
 
 /// A restored moment lacks later changes of users, secrets, roles or quotas.

@@ -26,6 +26,7 @@
 //! | `search` | point-in-time recovery: finds a base, and builds the state of one moment |
 //! | `dates` | finds out whether a jump of a clock has made a date ambiguous |
 //! | `latest_access` | chooses the users for the restore of an earlier moment |
+//! | `key_spaces` | chooses the homes and the Redis prefix for such a restore |
 //! | `verification` | `raftkv verify`: the restore windows, the gaps and the damage |
 //! | `key_history` | collects the versions of one key during a verification |
 
@@ -38,6 +39,7 @@ mod follow;
 mod gaps;
 mod journal;
 mod key_history;
+mod key_spaces;
 mod latest_access;
 mod replay;
 mod search;
@@ -50,6 +52,7 @@ pub use catalog::has_files;
 pub use changes::ChangesError;
 pub use follow::{BaseSchedule, CHANGES_BYTES_MIN, FollowError, ResumeError, follow};
 pub use gaps::Continuity;
+pub use key_spaces::MovedKeySpace;
 pub use latest_access::{LostAccess, RestoredUsers};
 pub use replay::{RecoveryTarget, ReplayPosition, RestorePoint};
 pub use search::{EarlierCluster, Fallback, NearestPoints, SearchError, SearchPurpose, SearchWarning, state_at};

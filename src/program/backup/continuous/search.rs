@@ -15,6 +15,7 @@ use super::changes::ChangesReader;
 use super::continuity::{end_of, histories, start_of};
 use super::dates::{ChainPosition, find_ambiguity};
 use super::gaps::{Continuity, Gap, check_gaps, load_first_intact};
+use super::key_spaces::{MovedKeySpace, moved_key_spaces, restore_key_spaces};
 use super::latest_access::{LatestAccess, LostAccess, NoLatestRoot, RestoredUsers};
 use super::replay::{ChainReplay, RecoveryTarget, ReplayOutcome, ReplayPosition, RestorePoint};
 use crate::encryption::Keyring;
@@ -39,13 +40,17 @@ pub enum SearchWarning {
     /// The state belongs to this cluster, and the directory also has a newer one.
     FromEarlierCluster(ClusterId),
     /// The latest state belongs to the cluster `series`, but earlier clusters or histories in the directory had data.
-    FromNewerCluster { series: String, earlier: Vec<EarlierCluster> },
+    FromNewerCluster {
+        series: String,
+        earlier: Vec<EarlierCluster>,
+    },
     /// The state follows a gap, and nothing proves that it continues the data before that gap.
     UnprovenGap(EarlierCluster),
     /// The state has the latest users, which differ from those of its moment.
     LatestAccessKept,
     /// The state has the users of its moment, which differ from the latest ones.
     LostAccess(LostAccess),
+    MovedKeySpace(MovedKeySpace),
 }
 
 #[derive(Debug)]
@@ -251,16 +256,20 @@ impl<'a> PointSearch<'a> {
             (self.on_warning)(SearchWarning::LatestAccessUnknown);
         }
         let earlier = replay.store.view().access();
-        let Some(mut latest) = self.latest_access.take().filter(|latest| latest.differs_from(earlier)) else {
-            return Ok(());
+        let Some(mut latest) = self.latest_access.take() else { return Ok(()) };
+        let (users_warning, spaces) = if self.purpose == SearchPurpose::Restore(RestoredUsers::OfMoment) {
+            let warning = latest.differs_from(earlier).then(|| SearchWarning::LostAccess(latest.loss_with(earlier)));
+            (warning, moved_key_spaces(earlier, &latest.rules))
+        } else {
+            let warning = latest.differs_from(earlier).then_some(SearchWarning::LatestAccessKept);
+            latest.keep_authentication_of(earlier).map_err(|NoLatestRoot| SearchError::NoLatestRoot)?;
+            let spaces = restore_key_spaces(earlier, &mut latest.rules);
+            if warning.is_some() || !spaces.is_empty() {
+                replay.position.replace_access(latest);
+            }
+            (warning, spaces)
         };
-        if self.purpose == SearchPurpose::Restore(RestoredUsers::OfMoment) {
-            (self.on_warning)(SearchWarning::LostAccess(latest.loss_with(earlier)));
-            return Ok(());
-        }
-        latest.keep_authentication_of(earlier).map_err(|NoLatestRoot| SearchError::NoLatestRoot)?;
-        replay.position.replace_access(latest);
-        (self.on_warning)(SearchWarning::LatestAccessKept);
+        users_warning.into_iter().chain(spaces.into_iter().map(SearchWarning::MovedKeySpace)).for_each(self.on_warning);
         Ok(())
     }
 

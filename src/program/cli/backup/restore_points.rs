@@ -4,11 +4,12 @@ use std::path::Path;
 
 use clap::Args;
 use raftkv_backup::continuous::{
-    EarlierCluster, Fallback, LostAccess, NearestPoints, RecoveryTarget, ReplayPosition, RestorePoint, RestoredUsers,
-    SearchError, SearchPurpose, SearchWarning, state_at,
+    EarlierCluster, Fallback, LostAccess, MovedKeySpace, NearestPoints, RecoveryTarget, ReplayPosition, RestorePoint,
+    RestoredUsers, SearchError, SearchPurpose, SearchWarning, state_at,
 };
 use raftkv_base::Revision;
 use raftkv_kv::Store;
+use raftkv_wire::{Quotes, key_text};
 use serde_json::{Value, json};
 
 use super::file::{Refusal, TerminalObserver};
@@ -25,7 +26,8 @@ const AMBIGUOUS_MOMENT: &str = "ambiguous_moment";
 #[derive(Args, Debug)]
 pub struct UsersArgs {
     /// With --to: also take the users, passwords, tokens, roles and quotas of that moment, and its mode of authentication.
-    /// Removed users then come back [default: keep the latest ones in the backup]
+    /// Removed users then come back, and a later home or Redis prefix confines nobody [default: keep the latest ones in the
+    /// backup]
     #[arg(long, requires = "to")]
     old_users: bool,
 }
@@ -156,6 +158,7 @@ fn warning_text(warning: SearchWarning, purpose: SearchPurpose) -> String {
                 .to_string()
         }
         SearchWarning::LostAccess(loss) => lost_access_text(&loss),
+        SearchWarning::MovedKeySpace(space) => moved_key_space_text(&space),
     }
 }
 
@@ -168,6 +171,18 @@ fn cluster_advice(EarlierCluster { series, last_date_ms }: &EarlierCluster, purp
         Some(date_ms) => format!("--to {} restores the end of the cluster {series}", exact_date(date_ms)),
         None => format!("raftkv verify shows the moments of the cluster {series}"),
     }
+}
+
+fn moved_key_space_text(MovedKeySpace { user, earlier, latest, is_restored }: &MovedKeySpace) -> String {
+    let subject = user.as_ref().map_or("the Redis prefix".to_string(), |user| format!("the home of the user {user:?}"));
+    let [earlier, latest] = [earlier, latest]
+        .map(|prefix| if prefix.is_empty() { "none".to_string() } else { key_text(prefix, Quotes::Always) });
+    let result = if *is_restored {
+        format!("{earlier}, as at this moment")
+    } else {
+        format!("{latest}, so its clients see other keys than at this moment")
+    };
+    format!("warning: {subject} has changed from {earlier} to {latest} since this moment; the result has {result}")
 }
 
 fn lost_access_text(loss: &LostAccess) -> String {

@@ -79,3 +79,46 @@ fn a_user_stays_removed_if_the_successor_of_the_cluster_has_removed_it() {
     let users = as_root(&new, "raftkv user list");
     assert!(users.contains("root") && !users.contains("ada"), "{users}");
 }
+
+#[test]
+fn the_redis_prefix_returns_with_the_keys_unless_that_ends_a_confinement() {
+    for (early, late, option, result) in [
+        ("old/", "new/", "", "old/"),
+        ("old/", "", "", "old/"),
+        ("", "new/", "", "new/"),
+        ("old/", "old/part/", "", "old/part/"),
+        ("old/", "old/part/", "--old-users", "old/"),
+    ] {
+        let set = |prefix: &str| format!("raftkv redis prefix {}", if prefix.is_empty() { "--remove" } else { prefix });
+        let site = site_with_changes(&set(early), &set(late));
+        let restore = format!("raftkv restore backup --data-dir new --to 1 {option}");
+        let said = site.expect(&restore, 0, "the Redis prefix has changed");
+        assert!(said.contains(&format!("the result has {result:?}")) && !said.contains("users"), "{said}");
+        let (new, _) = restored(&site, &format!("--to 1 {option}"));
+        assert_eq!(as_root(&new, "raftkv redis prefix").trim(), result);
+    }
+}
+
+#[test]
+fn a_home_returns_with_the_keys_unless_that_ends_a_confinement() {
+    let site = site_with_changes(
+        "for user in moved promoted replaced; do raftkv user add $user --home old/; done
+         raftkv user add confined",
+        "raftkv put old/k old; raftkv put new/k new
+         for user in moved confined; do raftkv user set $user --home new/; done
+         raftkv user set promoted --no-home; raftkv user grant promoted root
+         raftkv user remove replaced; raftkv user add replaced --home new/",
+    );
+    let said = site.succeed("raftkv restore backup --data-dir new --to 3 2>&1");
+    let (new, _) = restored(&site, "--to 3");
+    for (user, home, value) in [
+        ("moved", "\"old/\"", "old\n"),
+        ("confined", "\"new/\"", "new\n"),
+        ("replaced", "\"new/\"", "new\n"),
+        ("promoted", "none", "early\n"),
+    ] {
+        let notice = said.lines().find(|line| line.contains(&format!("the home of the user {user:?}"))).expect(&said);
+        assert!(notice.contains(&format!("the result has {home}")), "{notice}");
+        assert_eq!(new.succeed(&format!("export RAFTKV_USER={user} RAFTKV_PASSWORD='a password'; {GET}")), value);
+    }
+}
