@@ -237,6 +237,10 @@ impl StateComparison {
         })
     }
 
+    pub fn range(&self) -> &KeyRange {
+        &self.range
+    }
+
     pub fn old_revision(&self) -> Revision {
         match &self.old {
             OldSide::History(revision) => *revision,

@@ -11,14 +11,20 @@
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
+use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_api::past::{Author, Difference, KeyState, KeyVersion, PagedVersions, PastAnswer, PastExpiry, PastQuery};
-use raftkv_api::{ErrorCode, KeyRange, Outcome, Request};
+use raftkv_api::{ErrorCode, Instruction, KeyRange, Outcome, Request, RoutineResult, Watch};
+use raftkv_base::Revision;
 use raftkv_client::{Client, Error};
 
 use super::steps::Obstacle;
-use super::{query_past, unexpected};
+use super::{query_past, run, unexpected};
+
+/// A revert reads the newest version of this many absent keys, before it passes over the changes of its whole range instead. The pass
+/// would slow a small revert. The reads would slow a large one, while the history may drop the old values.
+const READS_BEFORE_PASS_MAX: usize = 256;
 
 /// The lifetimes that a revert may change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,55 +34,92 @@ pub enum Consent {
     TtlsAndLeases,
 }
 
-/// For each difference, the obstacle of its step, if that step needs more than `consent`.
-pub fn missing_consents(
-    client: &mut Client,
-    differences: &[Difference],
+/// Judges the differences of one revert.
+pub struct ConsentCheck {
     consent: Consent,
-) -> Result<Vec<Option<Obstacle>>, Error> {
-    let expired = if consent == Consent::Nothing { expired_keys(client, differences)? } else { BTreeSet::new() };
-    let obstacle_of = |Difference { key, old, new }: &Difference| match (expiry_of(old), expiry_of(new)) {
-        (old, new) if old == new => expired.contains(key).then_some(Obstacle::Expired),
-        (PastExpiry::Lease(_), _) | (_, PastExpiry::Lease(_)) => {
-            (consent != Consent::TtlsAndLeases).then_some(Obstacle::LiveLease)
+    range: KeyRange,
+    old_revision: Revision,
+    /// The number of keys whose newest version was read.
+    reads: usize,
+    /// Keys that can't have expired. `None` until the revert has proved large enough for a pass over the history.
+    deleted: Option<BTreeSet<Bytes>>,
+}
+
+impl ConsentCheck {
+    pub fn new(consent: Consent, range: KeyRange, old_revision: Revision) -> ConsentCheck {
+        ConsentCheck { consent, range, old_revision, reads: 0, deleted: None }
+    }
+
+    /// For each difference, the obstacle of its step, if that step needs more than the user's consent.
+    pub fn missing_consents(
+        &mut self,
+        client: &mut Client,
+        differences: &[Difference],
+    ) -> Result<Vec<Option<Obstacle>>, Error> {
+        let consent = self.consent;
+        let expired =
+            if consent == Consent::Nothing { self.expired_keys(client, differences)? } else { BTreeSet::new() };
+        let obstacle_of = |Difference { key, old, new }: &Difference| match (expiry_of(old), expiry_of(new)) {
+            (old, new) if old == new => expired.contains(key).then_some(Obstacle::Expired),
+            (PastExpiry::Lease(_), _) | (_, PastExpiry::Lease(_)) => {
+                (consent != Consent::TtlsAndLeases).then_some(Obstacle::LiveLease)
+            }
+            _ => (consent == Consent::Nothing).then_some(Obstacle::Ttl),
+        };
+        Ok(differences.iter().map(obstacle_of).collect())
+    }
+
+    /// The keys that were permanent in the old state, and have got a lifetime since, which has ended. Only the history shows this.
+    fn expired_keys(&mut self, client: &mut Client, differences: &[Difference]) -> Result<BTreeSet<Bytes>, Error> {
+        let mut keys = Vec::from_iter(vanished_permanent_keys(differences));
+        if self.deleted.is_none() && self.reads + keys.len() > READS_BEFORE_PASS_MAX {
+            self.deleted = Some(match deleted_while_permanent(client, &self.range, self.old_revision) {
+                Err(error) if error.is(ErrorCode::RevisionCompacted) => BTreeSet::new(),
+                deleted => deleted?,
+            });
         }
-        _ => (consent == Consent::Nothing).then_some(Obstacle::Ttl),
-    };
-    Ok(differences.iter().map(obstacle_of).collect())
+        if let Some(deleted) = &self.deleted {
+            keys.retain(|key| !deleted.contains(key));
+        }
+        self.reads += keys.len();
+        let newest = newest_versions(client, &keys)?;
+        let has_expired = |version: Option<KeyVersion>| version.is_some_and(|version| version.author == Author::Expiry);
+        Ok(keys.into_iter().zip(newest).filter_map(|(key, version)| has_expired(version).then_some(key)).collect())
+    }
 }
 
 fn expiry_of(state: &Option<KeyState>) -> PastExpiry {
     state.as_ref().map_or(PastExpiry::Never, |state| state.expiry)
 }
 
-/// The keys that were permanent in the old state, and have got a lifetime since, which has ended. Only the history shows this.
-fn expired_keys(client: &mut Client, differences: &[Difference]) -> Result<BTreeSet<Bytes>, Error> {
+fn vanished_permanent_keys(differences: &[Difference]) -> impl Iterator<Item = Bytes> {
     let vanished = differences.iter().filter(|found| found.new.is_none() && expiry_of(&found.old) == PastExpiry::Never);
-    let mut keys: Vec<Bytes> = vanished.map(|found| found.key.clone()).collect();
-    let deleted = deleted_with_first(client, &keys)?;
-    keys.retain(|key| !deleted.contains(key));
-    let newest = newest_versions(client, &keys)?;
-    let has_expired = |version: Option<KeyVersion>| version.is_some_and(|version| version.author == Author::Expiry);
-    Ok(keys.into_iter().zip(newest).filter_map(|(key, version)| has_expired(version).then_some(key)).collect())
+    vanished.map(|found| found.key.clone())
 }
 
-/// Some of the sorted `keys` that a client has deleted together with the first one. After the delete of a range, this saves a read
-/// for each key, and the history may drop the old values while the plan is made.
-fn deleted_with_first(client: &mut Client, keys: &[Bytes]) -> Result<BTreeSet<Bytes>, Error> {
-    let [first, .., last] = keys else { return Ok(BTreeSet::new()) };
-    let newest = newest_versions(client, &keys[..1])?.pop().flatten();
-    let Some(delete) = newest.filter(|version| version.author != Author::Expiry) else { return Ok(BTreeSet::new()) };
-    let mut range = KeyRange::key(last);
-    range.start = first.clone();
-    let query = PastQuery::Differences { range, from: Some(delete.revision.prev()), to: Some(delete.revision) };
-    match query_past(client, query) {
-        Ok(PastAnswer::Differences(page)) => {
-            Ok(page.differences.into_iter().filter(|found| found.new.is_none()).map(|found| found.key).collect())
-        }
-        Ok(_) => Err(unexpected()),
-        Err(error) if error.is(ErrorCode::RevisionCompacted) => Ok(BTreeSet::new()),
-        Err(error) => Err(error),
+/// The absent keys of `range` that were permanent at `since`, and have had no put after it. Only a put gives a key a lifetime, so a
+/// client has deleted them.
+fn deleted_while_permanent(client: &mut Client, range: &KeyRange, since: Revision) -> Result<BTreeSet<Bytes>, Error> {
+    // The revision of a backup may lie outside the history. The argument holds for any other revision too.
+    let RoutineResult { oldest, revision: present, .. } = run(client, Instruction::nothing())?;
+    let since = if (oldest..=present).contains(&since) { since } else { oldest };
+    let mut keys = BTreeSet::new();
+    let mut rest = Some(range.clone());
+    while let Some(range) = rest {
+        let query = PastQuery::Differences { range: range.clone(), from: Some(since), to: Some(present) };
+        let PastAnswer::Differences(page) = query_past(client, query)? else { return Err(unexpected()) };
+        keys.extend(vanished_permanent_keys(&page.differences));
+        rest = page.next.map(|start| KeyRange { start, ..range });
     }
+    let mut watcher = client.watch(Watch::range(range.clone()).from_revision(since.next()))?;
+    while watcher.next_revision() <= present
+        && let Some(changes) = watcher.next_within(Duration::ZERO)?
+    {
+        for put in changes.iter().filter(|change| change.current.is_some()) {
+            keys.remove(&put.key);
+        }
+    }
+    Ok(keys)
 }
 
 /// `None`: the history has no version of the key.

@@ -15,7 +15,7 @@ use raftkv_client::Client;
 
 use self::report::{Listed, RevertReport};
 use super::comparison::{KeySpace, OldState, StateComparison};
-use super::lifetimes::{Consent, missing_consents};
+use super::lifetimes::{Consent, ConsentCheck};
 use super::plan::{PlanHead, PlanWriter, RevertPlan, RevertStep};
 use super::steps::{BATCH_BYTES_MAX, BATCH_STEPS_MAX, Obstacle, StepSender};
 use super::{Failure, named_keys, run_interruptible};
@@ -165,12 +165,13 @@ fn plan(
     mut keep: impl FnMut(RevertStep) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let mut leases = BTreeMap::new();
+    let mut consents = ConsentCheck::new(args.consent(), comparison.range().clone(), comparison.old_revision());
     loop {
         let differences = next_differences(args, client, comparison)?;
         if differences.is_empty() {
             return Ok(());
         }
-        let missing = missing_consents(client, &differences, args.consent())?;
+        let missing = consents.missing_consents(client, &differences)?;
         for (difference, missing_consent) in differences.into_iter().zip(missing) {
             if let Some(obstacle) = obstacle_of(&difference, comparison, client, &mut leases)?.or(missing_consent) {
                 report.leave_alone(&difference.key, difference.old.as_ref(), obstacle);
