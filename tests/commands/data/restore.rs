@@ -199,7 +199,7 @@ fn the_printed_command_starts_no_node_without_tls() {
     site.cluster.kill(1);
     let said = site.succeed("raftkv restore a.backup --data-dir new --address $NODE");
     let command = &said[said.find("raftkv node").expect("it prints a command")..];
-    assert!(command.ends_with(" --certs CERTS_DIR\n"), "{said}");
+    assert!(said.contains("replace CERTS_DIR with") && command.ends_with(" --certs CERTS_DIR\n"), "{said}");
     assert_ne!(site.shell(command).0, 0);
 
     let _node = start(&site.path(""), &command.trim().replace("CERTS_DIR", "certs/node1"));

@@ -182,9 +182,8 @@ pub fn finish(
         if let Some(restored) = restoring.step()? {
             if restoring.access_mode() == AccessMode::On {
                 print_error(
-                    "authentication is on in the new cluster, with the users and passwords of the old one; start its nodes \
-                     with --certs unless they listen on loopback. For a lost password, see \
-                     raftkv manual security#a-lost-root-password",
+                    "authentication is on in the new cluster, with the users and passwords of the old one; for a lost \
+                     password, see raftkv manual security#a-lost-root-password",
                 );
             }
             if is_restored_after(restored.revision, raftkv_clock::unix_ms(SystemTime::now())) {
@@ -248,7 +247,10 @@ pub fn how_to_start(command: &str, data_dir: &Path) -> String {
         "start its node as the owner of the directory, for the packaged service with: systemctl start raftkv"
             .to_string()
     } else {
-        format!("start its node, and leave out --certs only if the old cluster had no TLS: {command}")
+        format!(
+            "start its node; replace CERTS_DIR with its folder of certificates, or leave out --certs if the old cluster had no \
+             TLS: {command}"
+        )
     }
 }
 
