@@ -82,11 +82,6 @@ pub struct Catalog {
     pub parts: Vec<BackupPart>,
 }
 
-/// Whether a continuous backup has begun in `directory`.
-pub fn has_files(directory: &Path) -> bool {
-    Catalog::read(directory).is_ok_and(|catalog| !catalog.parts.is_empty())
-}
-
 impl Catalog {
     pub fn read(directory: &Path) -> io::Result<Catalog> {
         let with_path = |error| named(directory, &error);

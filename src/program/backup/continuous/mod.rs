@@ -48,7 +48,6 @@ mod stored_history;
 mod tests;
 mod verification;
 
-pub use catalog::has_files;
 pub use changes::ChangesError;
 pub use follow::{BaseSchedule, CHANGES_BYTES_MIN, FollowError, ResumeError, follow};
 pub use gaps::Continuity;

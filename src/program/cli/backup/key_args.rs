@@ -95,25 +95,14 @@ impl KeyArgs {
 
 // ---- writing -----------------------------------------------------------------------------------------------
 
-/// The backup that a command writes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WrittenBackup {
-    New,
-    /// A continuous backup that has files already. All its files share one passphrase, so that one must stay.
-    Continued,
-}
-
 impl KeyArgs {
     /// Reads the file that an option names, or asks for a new passphrase. So mistakes are reported before the work begins,
     /// and a service asks only once.
-    pub fn for_writing(&self, backup: WrittenBackup) -> Result<Encryption, String> {
+    pub fn for_writing(&self) -> Result<Encryption, String> {
         let key = match self.source(|name| std::env::var_os(name))? {
             None => return Ok(Encryption::None),
             Some(KeySource::Terminal) => EncryptionKey::Passphrase(new_passphrase()?),
-            Some(KeySource::PassphraseFile(path)) => EncryptionKey::Passphrase(match backup {
-                WrittenBackup::New => new_passphrase_in(&path)?,
-                WrittenBackup::Continued => passphrase_in(&path)?,
-            }),
+            Some(KeySource::PassphraseFile(path)) => EncryptionKey::Passphrase(new_passphrase_in(&path)?),
             Some(KeySource::KeyFile(path)) => EncryptionKey::File(key_in(&path)?),
         };
         Ok(Encryption::With(key))
@@ -318,7 +307,7 @@ mod tests {
     }
 
     fn encrypted(key: &KeyArgs) -> Vec<u8> {
-        let mut sealed = key.for_writing(WrittenBackup::New).unwrap().begin(Vec::new()).unwrap();
+        let mut sealed = key.for_writing().unwrap().begin(Vec::new()).unwrap();
         sealed.write_all(CONTENT).unwrap();
         sealed.finish().unwrap()
     }

@@ -26,14 +26,14 @@ use std::time::Duration;
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{ArgGroup, Args, ValueEnum};
-use raftkv_backup::continuous::{CHANGES_BYTES_MIN, has_files};
+use raftkv_backup::continuous::CHANGES_BYTES_MIN;
 use raftkv_backup::encryption::Encryption;
 use raftkv_backup::new_file::IfExists;
 use raftkv_backup::{Backup, BackupError, Cancellation, Download, ReadObserver, retry_on_node_failure};
 use raftkv_client::Client;
 
 use self::file::TerminalObserver;
-use self::key_args::{KeyArgs, WrittenBackup};
+use self::key_args::KeyArgs;
 use self::restore_points::UsersArgs;
 use crate::Exit;
 use crate::arguments::client::{TransferArgs, time_within};
@@ -142,14 +142,10 @@ impl BackupArgs {
         if self.force { IfExists::Replace } else { IfExists::Refuse }
     }
 
-    fn written_backup(&self) -> WrittenBackup {
-        if self.follow.as_deref().is_some_and(has_files) { WrittenBackup::Continued } else { WrittenBackup::New }
-    }
-
     /// The encryption of the new file. With `--from`, a key belongs to the old file.
     fn output_encryption(&self) -> Result<Encryption, String> {
         match (self.format, &self.from) {
-            (BackupFormat::Raftkv, None) => self.encryption.for_writing(self.written_backup()),
+            (BackupFormat::Raftkv, None) => self.encryption.for_writing(),
             (BackupFormat::Raftkv, Some(_)) => Err("--from converts a backup, so it needs --format etcd".to_string()),
             (BackupFormat::Etcd, None) if self.encryption.is_requested() => Err(etcd_format::NO_ENCRYPTION.to_string()),
             (BackupFormat::Etcd, _) => Ok(Encryption::None),

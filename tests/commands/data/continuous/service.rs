@@ -42,7 +42,7 @@ fn an_encrypted_backup_goes_on_only_with_its_passphrase() {
 }
 
 #[test]
-fn only_a_new_backup_refuses_a_passphrase_file_with_several_lines() {
+fn only_readers_take_a_passphrase_file_with_several_lines() {
     let (site, key) = (site(1), "--passphrase-file several");
     site.succeed("echo first > one; printf 'first\\nsecond\\n' > several");
     for target in ["./file", "-", "--follow backup", "--every 1h --directory backup"] {
@@ -55,9 +55,8 @@ fn only_a_new_backup_refuses_a_passphrase_file_with_several_lines() {
     let service = Service::start(&site, "--passphrase-file one");
     service.await_bases(1);
     service.stop();
-    let service = Service::start(&site, key);
-    await_stored(&site, key, count(&mut site.cluster.client(), 1..=1));
-    service.stop();
+    site.expect(&format!("raftkv backup --follow backup {key}"), 2, "several lines");
+    site.succeed(&format!("raftkv verify backup {key}"));
 }
 
 #[test]
