@@ -35,8 +35,6 @@ pub enum SearchPurpose {
 pub enum SearchWarning {
     /// The search has skipped a file, or a part of it.
     Skipped(ReadError),
-    /// Damage hides the latest changes, so the search does not know the latest users.
-    LatestAccessUnknown,
     /// The state belongs to this cluster, and the directory also has a newer one.
     FromEarlierCluster(ClusterId),
     /// The latest state belongs to the cluster `series`, but earlier clusters or histories in the directory had data.
@@ -74,6 +72,8 @@ pub enum SearchError {
     AmbiguousDate { first: Revision, last: Revision },
     #[error("authentication was on at this moment, but can't be on with the latest users")]
     NoLatestRoot,
+    #[error("damage hides the latest changes, which may have removed users or turned authentication on")]
+    LatestAccessUnknown,
 }
 
 /// The restore points around a target that the backup does not have.
@@ -252,8 +252,8 @@ impl<'a> PointSearch<'a> {
 
     /// `replay` has reached the target.
     fn choose_access(&mut self, replay: &mut ChainReplay) -> Result<(), SearchError> {
-        if self.is_latest_access_hidden {
-            (self.on_warning)(SearchWarning::LatestAccessUnknown);
+        if self.is_latest_access_hidden && self.purpose == SearchPurpose::Restore(RestoredUsers::Latest) {
+            return Err(SearchError::LatestAccessUnknown);
         }
         let earlier = replay.store.view().access();
         let Some(mut latest) = self.latest_access.take() else { return Ok(()) };

@@ -72,6 +72,10 @@ pub fn find(
             );
             Refusal { code: "refused", message }
         }
+        error @ SearchError::LatestAccessUnknown => {
+            let message = format!("{error}; to accept the users of this moment, add --old-users, and check them afterwards");
+            Refusal { code: "refused", message }
+        }
         SearchError::NotFound(nearest) => {
             let wanted = when.map_or("its end, because damage hides the latest changes".to_string(), wanted_text);
             let nearest = nearest_text(nearest, purpose);
@@ -114,6 +118,9 @@ fn nearest_text(NearestPoints { before, after, fallback }: NearestPoints, purpos
             format!("the nearest moments are {} and {after}; {}", point_text(before), advice(fallback, before))
         }
         (Some(before), Some(after)) => format!("the nearest moments are {} and {after}", point_text(before)),
+        (Some(before), None) if matches!(fallback, Fallback::ByDate) => {
+            format!("the latest moment is {}; with --old-users, {}", point_text(before), advice(fallback, before))
+        }
         (Some(before), None) => format!("the latest moment is {}; {}", point_text(before), advice(fallback, before)),
         (None, Some(after)) => format!("the earliest moment is {after}"),
         (None, None) => "raftkv verify shows its damage".to_string(),
@@ -137,10 +144,6 @@ fn advice(fallback: Fallback, point: RestorePoint) -> String {
 fn warning_text(warning: SearchWarning, purpose: SearchPurpose) -> String {
     match warning {
         SearchWarning::Skipped(error) => error.to_string(),
-        SearchWarning::LatestAccessUnknown => {
-            "warning: damage hides the latest changes; they may have removed users, or turned authentication on"
-                .to_string()
-        }
         SearchWarning::FromEarlierCluster(cluster) => format!("this moment belongs to the earlier cluster {cluster}"),
         SearchWarning::FromNewerCluster { series, earlier } => format!(
             "warning: the latest moment belongs to a newer cluster or history ({series}) than the rest of the directory, and may \

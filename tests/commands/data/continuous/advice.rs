@@ -38,7 +38,9 @@ fn the_advice_keeps_the_last_changes_of_users_and_a_restore_of_old_users_names_t
 
     site.succeed("seq 100 >> $(ls backup/*.changes)");
     let refused = site.expect(&restore(""), 1, "also of users and authentication");
-    assert!(!site.expect(&restore(&advised(&refused)), 0, "authentication is on").contains("ada\""));
+    assert!(refused.contains("with --old-users, --to "), "{refused}");
+    let options = format!("{} --old-users", advised(&refused));
+    assert!(!site.expect(&restore(&options), 0, "authentication is on").contains("ada\""));
 }
 
 #[test]

@@ -95,7 +95,8 @@ fn check_damage(key: &str) {
             let restore = format!("raftkv restore backup --data-dir new {key}");
             let said = site.expect(&restore, 1, "damage hides the latest changes; the latest moment is revision 20 (");
             assert!(said.contains("damaged at byte"), "{said}");
-            site.expect(&format!("{restore} --to 20"), 0, "as of revision 20 (");
+            site.expect(&format!("{restore} --to 20"), 1, "may have removed users");
+            site.expect(&format!("{restore} --to 20 --old-users"), 0, "as of revision 20 (");
         },
     );
 }
