@@ -180,6 +180,12 @@ fn parse_port(port: &str) -> Result<u16, String> {
 pub struct Servers(Vec<Address>);
 
 impl Servers {
+    /// Parses the servers of a command that has the option `--user`.
+    pub fn parse_for_login(text: &str) -> Result<Servers, String> {
+        refuse_password(text).map_err(|why| format!("{why}, and log in with --user"))?;
+        text.parse()
+    }
+
     /// All addresses in `named`, without duplicates. Host names are equal in any case of letters.
     pub fn addresses(named: &[Servers]) -> Vec<String> {
         let mut addresses: Vec<String> = Vec::new();
@@ -228,7 +234,7 @@ pub fn refuse_password(text: &str) -> Result<(), String> {
     } else {
         return Ok(());
     };
-    Err(format!("an address takes no user and password; {way_out}, and log in with --user"))
+    Err(format!("an address takes no user and password; {way_out}"))
 }
 
 /// Whether [`without_password`] hides a part of `text`.

@@ -179,7 +179,7 @@ impl ServerArgs {
 
 /// The error names the variable too, because the user may have set it long ago and does not see it in the command.
 fn servers(text: &str) -> Result<Servers, String> {
-    text.parse().map_err(|why| format!("{why} (--server or RAFTKV_SERVERS)"))
+    Servers::parse_for_login(text).map_err(|why| format!("{why} (--server or RAFTKV_SERVERS)"))
 }
 
 /// Parses a whole number in `range`.

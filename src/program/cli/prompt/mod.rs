@@ -83,7 +83,7 @@ pub struct ClientArgs {
 
 /// Parses the addresses. If `text` is no address but the path of a file, the error says how to run that file.
 fn servers_or_advice(text: &str) -> Result<Servers, String> {
-    text.parse().map_err(|why| match Path::new(text).is_file() {
+    Servers::parse_for_login(text).map_err(|why| match Path::new(text).is_file() {
         true => format!("this is a file; to run its commands, use raftkv client < {text}"),
         false => why,
     })
