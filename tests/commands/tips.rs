@@ -46,7 +46,8 @@ fn start() -> Option<Site> {
 fn suggested(site: &Site, line: &str) -> String {
     let message = site.expect(&format!("raftkv {line}"), 2, "use: raftkv ");
     let commands: Vec<_> = message.lines().filter_map(|tip| Some(tip.split_once("use: ")?.1)).collect();
-    commands.join("\n")
+    // A pipe gets no value. Each line of these tests writes the same one.
+    commands.join("\n").replace("<...>", "x")
 }
 
 /// Makes the same keys and leases for each command.
@@ -83,7 +84,7 @@ fn a_suggested_write_leaves_the_same_keys() {
         (Etcdctl, "del a --prefix"),
         (Etcdctl, "del a --prefix --prefix=false"),
         (Etcdctl, "del ab c -w json"),
-        (Etcdctl, "put n 'x y' -w json"),
+        (Etcdctl, "put 'n m' x -w json"),
         (Etcdctl, "put a x --lease 10 -w simple"),
         (Etcdctl, "put a x --lease=0000000000000010"),
         (Etcdctl, "put a x --lease=a"),

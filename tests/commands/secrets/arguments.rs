@@ -1,9 +1,9 @@
-//! Puts a password into each variable, each option for addresses, and each stray argument.
+//! Puts a password into each variable, each option for addresses, and each stray argument. Puts a value into refused lines.
 
 use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 
-use super::{Leaks, PASSWORD, all_commands};
+use super::{Leaks, PASSWORD, VALUE, all_commands};
 use crate::common::commands::text;
 use crate::common::{RAFTKV, free_ports, temporary_directory};
 
@@ -18,7 +18,7 @@ fn refused(leaks: &mut Leaks, line: &str, variables: &[(&str, &str)]) -> String 
     let output = command.env("RAFTKV_SERVERS", &*NOWHERE).envs(variables.iter().copied()).output().unwrap();
     let said = [text(&output.stdout), text(&output.stderr)].concat();
     assert_eq!(output.status.success(), line.ends_with("--help"), "{line}: {said}");
-    leaks.search(&format!("{variables:?} raftkv {line}"), &said, &[PASSWORD]);
+    leaks.search(&format!("{variables:?} raftkv {line}"), &said, &[PASSWORD, VALUE]);
     said
 }
 
@@ -62,6 +62,35 @@ fn no_help_and_no_usage_error_of_any_command_shows_a_password() {
 }
 
 #[test]
+fn no_usage_error_shows_a_value_in_a_pipe() {
+    let mut leaks = Leaks::default();
+    for (line, part) in [
+        ("put k -----BEGIN\n$V\n-----END", "to pass '--...' as a value"),
+        ("put k -----$V other", "to pass '--...' as a value"),
+        ("put k --$V", "to pass '--...' as a value"),
+        ("put k hunter $V", "put quotes around"),
+        ("put -- k $V $V", "put quotes around"),
+        ("put k --ttl $V", "for '--ttl <TIME>'"),
+        ("put k $V --if-not-exists", "'--if-not-exists'"),
+        ("put k $V EX 5", "use: raftkv put --ttl 5s k <...>"),
+        ("put k $V --endpoints a", "use: raftkv put k <...> --server a"),
+        ("put k $V --password x", "no argument takes a password"),
+        ("put k $V -h a", "use: raftkv put k <...> --server a"),
+        ("PUT k $V --if-value=$V", "use: raftkv put k <...> --if-value <...>"),
+        ("etcdctl put k $V", "use: raftkv put k <...>"),
+        ("set k $V", "use: raftkv put k <...>"),
+        ("setex k 5 $V", "use: raftkv put --ttl 5s k <...>"),
+        ("delete k --if-value hunter $V", "unexpected argument '...'"),
+        ("lock k --value hunter $V -- true", "unexpected argument '...'"),
+        ("lease register k hunter $V -- true", "unexpected argument '...'"),
+    ] {
+        let said = refused(&mut leaks, &line.replace("$V", VALUE), &[]);
+        assert!(said.contains(part), "{line}: {said}");
+    }
+    leaks.assert_none();
+}
+
+#[test]
 fn no_refusal_of_an_address_shows_its_password() {
     let mut leaks = Leaks::default();
     let (url, nowhere) = (url(), &*NOWHERE);
@@ -87,6 +116,10 @@ fn no_refusal_of_an_address_shows_its_password() {
         format!("backup saved --passphrase={PASSWORD}"),
     ] {
         refused(&mut leaks, &line, &[]);
+    }
+    for line in [format!("ready {url}"), format!("config check --id 1 --peer 2={url}")] {
+        let said = refused(&mut leaks, &line, &[]);
+        assert!(said.contains("takes no user and password") && !said.contains("--user"), "{said}");
     }
     let etcd = format!("etcd --listen-peer-urls http://{nowhere} --initial-advertise-peer-urls http://{nowhere}");
     let with_clients = format!("{etcd} --listen-client-urls http://{nowhere} --advertise-client-urls http://{nowhere}");

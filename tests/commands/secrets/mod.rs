@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `cases` | the uses of each command, and what each use asks for |
 //! | `commands` | runs these uses and their failures, and searches all output, logs, archives and files |
-//! | `arguments` | puts a password into each variable, each option for addresses, and each stray argument |
+//! | `arguments` | puts a password into each variable, each option for addresses, and each stray argument; puts a value into refused lines |
 //! | `terminal` | a terminal gets the values that a pipe does not get |
 
 mod arguments;

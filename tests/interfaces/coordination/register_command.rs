@@ -118,7 +118,7 @@ fn a_failed_start_leaves_no_key_and_no_lease() {
     for (words, status, cause) in [
         ("lease register web one -- /nowhere", 127, "can't start"),
         ("lease register  one -- true", 1, "the command has not run"),
-        ("lease register web one true", 2, "-- true"),
+        ("lease register web one true", 2, "write -- before the command"),
         ("lease register web one --unregister-on KILL -- true", 2, "use one of TERM, INT"),
     ] {
         let (code, said) = Running::start(&cluster, words, "").end();

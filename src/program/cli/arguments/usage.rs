@@ -17,6 +17,7 @@ use crate::help;
 use crate::help::terminal::is_help;
 use crate::node::config::Sources;
 use crate::output::journal::{self, Reader};
+use crate::output::values::Values;
 use crate::output::{print_error, tell};
 use crate::tips::{self, ABOUT_PREVIEW, NO_SECRET_ARGUMENTS};
 
@@ -40,10 +41,11 @@ pub fn parse(mut command: Command, arguments: Vec<OsString>) -> (ArgMatches, Sou
         Err(error) if is_help(&error) => exit_with_help(&mut command, &rewritten),
         Err(error) if !error.use_stderr() => exit_with(&error),
         Err(error) => {
-            // The error and its tips may quote any part of an argument. So they come from arguments without passwords.
-            let [typed, parsed] = [&arguments, &rewritten].map(|arguments| without_passwords(arguments));
+            // The error and its tips may quote any part of an argument. So they come from arguments without secrets.
+            let refused = text(&error, ContextKind::InvalidValue);
+            let [typed, parsed] = [&arguments, &rewritten].map(|arguments| without_secrets(arguments, refused));
             let mut error = command.try_get_matches_from_mut(&parsed).err().unwrap_or(error);
-            explain(&mut command, &mut error, &typed, &parsed);
+            explain(&mut command, &mut error, &typed, &parsed, pasted::tip(&arguments));
             exit_with(&error)
         }
     };
@@ -52,6 +54,21 @@ pub fn parse(mut command: Command, arguments: Vec<OsString>) -> (ArgMatches, Sou
         print_error(&format!("warning: {warning}"));
     }
     (matches, sources)
+}
+
+/// Hides each password. Off a terminal, also hides each argument that may be a value.
+fn without_secrets(arguments: &[OsString], refused: Option<&str>) -> Vec<OsString> {
+    let mut arguments = arguments.to_vec();
+    if Values::in_messages() == Values::Hidden {
+        let shown = tips::without_values(&words(&arguments), refused);
+        for (argument, shown) in arguments.iter_mut().skip(1).zip(shown) {
+            // An argument that stays keeps its bytes, even if they are no UTF-8.
+            if argument.to_string_lossy() != shown {
+                *argument = shown.into();
+            }
+        }
+    }
+    without_passwords(&arguments)
 }
 
 fn without_passwords(arguments: &[OsString]) -> Vec<OsString> {
@@ -70,13 +87,13 @@ fn words(arguments: &[OsString]) -> Vec<String> {
 }
 
 fn exit_with_help(command: &mut Command, arguments: &[OsString]) -> ! {
-    let words = words(&without_passwords(arguments));
     // The help and its exit status 0 would let a script believe that its write is done.
-    if has_h_only_inside_word(&words) {
+    if has_h_only_inside_word(&words(arguments)) {
         let message = "an argument begins with a dash, and is no option; only a plain -h or --help asks for help\n\n  \
                        tip: for help, use --help; before a key or value that begins with a dash, write --";
         exit_with(&command.error(ErrorKind::UnknownArgument, message));
     }
+    let words = words(&without_secrets(arguments, None));
     if !tips::names_host(&words) {
         std::process::exit(help::terminal::print(arguments));
     }
@@ -93,7 +110,13 @@ fn has_h_only_inside_word(words: &[String]) -> bool {
 }
 
 /// Adds the usage and the tips to `error`. `parsed` are the `typed` arguments in the long form, with a node's further options.
-fn explain(command: &mut Command, error: &mut Error, typed: &[OsString], parsed: &[OsString]) {
+fn explain(
+    command: &mut Command,
+    error: &mut Error,
+    typed: &[OsString],
+    parsed: &[OsString],
+    pasted_tip: Option<String>,
+) {
     similar::drop_guesses(error);
     hide_secrets(error);
     show_usage(command, error, parsed);
@@ -108,7 +131,6 @@ fn explain(command: &mut Command, error: &mut Error, typed: &[OsString], parsed:
     }
     show_carriage_returns(error);
     // With a pasted character, the general tip would guess at another cause.
-    let pasted_tip = pasted::tip(typed);
     if tips.is_empty() && pasted_tip.is_none() {
         tips.extend(general_tip);
     }

@@ -13,6 +13,7 @@
 //! | `options` | the options of both programs; the translation of those that all commands share |
 //! | `etcdctl`, `redis_cli` | the commands of each program |
 //! | `ids` | the hexadecimal ids of leases and members |
+//! | `values` | hides the arguments that may be a value |
 //! | `prompt` | the same foreign commands at the prompt of `raftkv client` |
 
 mod etcdctl;
@@ -23,6 +24,7 @@ mod redis_cli;
 #[cfg(test)]
 mod tests;
 mod typed;
+mod values;
 
 use std::sync::LazyLock;
 
@@ -31,6 +33,7 @@ use clap::{Arg, ArgAction, Command, CommandFactory};
 pub use options::{ABOUT_PREVIEW, NO_SECRET_ARGUMENTS};
 use raftkv_base::words::shell_word;
 use typed::Typed;
+pub use values::without_values;
 
 use crate::Arguments;
 
@@ -109,7 +112,7 @@ pub fn for_words(arguments: &[String]) -> Vec<String> {
         typed.has_foreign_syntax = true;
     }
     // The parser knows the similar options. A node's options resemble etcdctl's only by chance.
-    let has_typo = typed.has_unknown_option && !typed.has_foreign_syntax;
+    let has_typo = !typed.unknown_option_positions.is_empty() && !typed.has_foreign_syntax;
     let is_node = |command: &Command| command.get_arguments().any(|option| option.get_long() == Some("listen"));
     if own_command(&typed.words).is_some_and(|(command, _)| has_typo || is_node(command)) {
         return Vec::new();
@@ -302,7 +305,9 @@ fn tip(Suggestion { purpose, mut words }: Suggestion, original: &Typed, typed: &
         words.push("--".to_string());
         words.extend_from_slice(&typed.after_dashes);
     }
-    let line = words.iter().map(|word| shell_word(word)).collect::<Vec<_>>().join(" ");
+    // A shell refuses the angle brackets, so a pasted command does not store the dots.
+    let shown = |word: &String| if word == values::HIDDEN { format!("<{word}>") } else { shell_word(word).to_string() };
+    let line = words.iter().map(shown).collect::<Vec<_>>().join(" ");
     Some(match purpose {
         Some(purpose) => format!("{purpose}, use: raftkv {line}"),
         None => format!("use: raftkv {line}"),

@@ -11,7 +11,7 @@ use super::{ForeignCommand, PROGRAM, Suggestion, as_own_command};
 const ABOUT_DATABASES: &str = "raftkv list also has the keys of Redis's other databases; see raftkv manual redis";
 
 pub const COMMANDS: &[ForeignCommand] = &[
-    ("set REST", Translate(set)),
+    ("set KEY VALUE REST", Translate(set)),
     ("setnx KEY VALUE", Use("put --if-absent {KEY} {VALUE}")),
     ("setex KEY TIME VALUE", Use("put --ttl {TIME}s {KEY} {VALUE}")),
     ("psetex KEY TIME VALUE", Use("put --ttl {TIME}ms {KEY} {VALUE}")),

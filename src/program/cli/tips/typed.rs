@@ -30,7 +30,10 @@ pub struct Typed {
     pub after_dashes: Vec<String>,
     /// The line has an option of another program, an option before the command, or the name of another program.
     pub has_foreign_syntax: bool,
-    pub has_unknown_option: bool,
+    /// Where the unknown options stand among the arguments.
+    pub unknown_option_positions: Vec<usize>,
+    /// Where the words stand among the arguments, including the command and the words after `--`.
+    pub word_positions: Vec<usize>,
     /// The translation would lose a part of the line, so it must not be suggested.
     pub loses_input: bool,
     /// Tips about the parts that have no translation.
@@ -73,17 +76,19 @@ impl Typed {
         let mut rest = arguments.iter();
         while let Some(argument) = rest.next() {
             let is_first_word = typed.words.is_empty();
+            let position = arguments.len() - rest.len() - 1;
             if argument == "--" {
+                typed.word_positions.extend(position + 1..arguments.len());
                 typed.after_dashes = rest.by_ref().cloned().collect();
             } else if is_first_word && ["etcdctl", "etcdutl", "redis-cli", "valkey-cli"].contains(&argument.as_str()) {
                 typed.has_foreign_syntax = true;
                 typed.add_origin(if argument.starts_with("etcd") { Origin::Etcdctl } else { Origin::RedisCli });
             } else if is_first_word && options::MODES_OF_REDIS.contains(&argument.as_str()) {
-                typed.words.push(argument.clone());
+                typed.add_word(argument, position);
             } else if is_option(argument) || (is_first_word && argument.starts_with('-')) {
-                typed.add_option(argument, &mut rest);
+                typed.add_option(argument, position, &mut rest);
             } else {
-                typed.words.push(argument.clone());
+                typed.add_word(argument, position);
             }
         }
         // etcdctl's commands have only small letters.
@@ -101,7 +106,12 @@ impl Typed {
         matches!(self.origin, Origin::Either | Origin::Etcdctl)
     }
 
-    fn add_option<'a>(&mut self, argument: &str, rest: &mut impl Iterator<Item = &'a String>) {
+    fn add_word(&mut self, word: &str, position: usize) {
+        self.words.push(word.to_string());
+        self.word_positions.push(position);
+    }
+
+    fn add_option<'a>(&mut self, argument: &str, position: usize, rest: &mut impl Iterator<Item = &'a String>) {
         let (name, attached) = argument.split_once('=').map_or((argument, None), |(name, value)| (name, Some(value)));
         // redis-cli has its options before the command, or beside a mode.
         let is_before_command = self.words.first().is_none_or(|word| word.starts_with('-'));
@@ -116,7 +126,6 @@ impl Typed {
             None => options::of_etcd(name),
         };
         let arity = arity.or_else(|| options::of_secret(name));
-        self.has_unknown_option |= arity.is_none();
         self.has_foreign_syntax |= arity.is_some() && own.is_none();
         if arity.is_some() && own.is_none() {
             self.add_origin(options::origin_of(name));
@@ -135,6 +144,7 @@ impl Typed {
                 self.options.push(TypedOption { name: name.to_string(), value, is_own: own.is_some() });
             }
             (None, _) => {
+                self.unknown_option_positions.push(position);
                 // The next word may be the option's value. The value may also follow the letter, as in `-aPASSWORD`.
                 self.loses_input = true;
                 let name = if name.starts_with("--") { name.to_string() } else { name.chars().take(2).collect() };
