@@ -123,6 +123,10 @@ pub fn transaction_json(result: &TransactionResult, form: LineForm) -> Value {
     object["revision"] = json!(revision.0);
     if let Some(unmet) = &result.unmet {
         let mut state = unmet.found.as_ref().map_or(json!({}), found_json);
+        // The result has only the start of a long value. A client would compute its next write from that start.
+        if unmet.found.as_ref().is_some_and(|found| found.value.len() < unmet.value_bytes) {
+            state.as_object_mut().expect("a key's state is an object").remove("value");
+        }
         state["found"] = json!(unmet.found.is_some());
         state["value_bytes"] = json!(unmet.value_bytes);
         state["condition"] = json!(unmet.condition);
