@@ -9,7 +9,7 @@ use raftkv_json::bytes_json;
 use serde_json::json;
 
 use super::key_args::bytes_of;
-use super::{another_answer, change, confinement, fail, query, show, word_text};
+use super::{another_answer, change, confinement, fail, misused, query, show, word_text};
 use crate::Exit;
 use crate::arguments::client::{PrefixFlag, ServerArgs};
 
@@ -44,6 +44,10 @@ enum RedisCommand {
 }
 
 pub fn run(RedisArgs { command: RedisCommand::Prefix { prefix, remove, server, .. } }: RedisArgs) -> Exit {
+    // An empty prefix comes from an unset variable of a shell, and would confine nothing.
+    if prefix.as_ref().is_some_and(|prefix| prefix.is_empty()) {
+        return misused("the prefix is empty; to let the clients of Redis see all keys again, use --remove");
+    }
     if let Some(prefix) = prefix.as_ref().map(bytes_of).or(remove.then(Bytes::new)) {
         if let Err(exit) = confinement::check(&server, &prefix) {
             return exit;
