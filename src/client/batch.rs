@@ -50,7 +50,7 @@ impl Client {
         let step_timeout = self.deadline_for_one_node(first, settings.deadline()).time_left();
         let step_deadline = || settings.deadline_in(step_timeout);
         let mut taken = 0;
-        self.lend_channel(step_deadline(), |channel| {
+        self.lend_channel(first, step_deadline(), |channel| {
             for read in reads {
                 channel.queue(read, settings.read_by.if_not_leading(read));
             }
@@ -74,14 +74,15 @@ impl Client {
         taken
     }
 
-    /// Runs `exchange` on the connection. Does nothing if the client can't connect. Drops the connection if `exchange`
+    /// Runs `exchange`, which begins with `first`. Does nothing if the client can't connect. Drops the connection if `exchange`
     /// fails. Answers may name the leader, and `exchange` must return the most recently named leader.
     fn lend_channel(
         &mut self,
+        first: &Request,
         deadline: Deadline<'_>,
         exchange: impl FnOnce(&mut dyn Channel) -> io::Result<Option<Leader>>,
     ) {
-        if self.ensure_connected(deadline).is_err() {
+        if self.ensure_connected_for(first, deadline).is_err() {
             return;
         }
         let Some(mut node) = self.node.take() else { return };

@@ -81,16 +81,20 @@ impl Client {
 
     /// Connects if necessary, sends `request`, and waits for the answer.
     pub(super) fn attempt(&mut self, request: &Request, deadline: Deadline<'_>) -> Result<Outcome, Failure> {
-        self.ensure_connected(deadline)?;
+        self.ensure_connected_for(request, deadline)?;
         let answer = self.exchange_traced(request, deadline);
-        if self.login.is_none() || !demands_login(&answer) {
+        if !self.may_have_user() || !demands_login(&answer) {
             return answer;
         }
-        // The client has credentials, but the node demands a login. This happens if the user was added or changed after
+        // The client has credentials or a certificate, but the node demands a login. This happens if the user was added or changed after
         // the login on this connection. The node has not run the request, and a new connection logs in again.
         self.node = None;
-        self.ensure_connected(deadline)?;
+        self.ensure_connected_for(request, deadline)?;
         self.exchange_traced(request, deadline)
+    }
+
+    fn may_have_user(&self) -> bool {
+        self.login.is_some() || self.dialer.may_show_certificate()
     }
 
     /// Sends `request` to the connected node, and waits for the answer. Drops the connection if it breaks.

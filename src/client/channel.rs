@@ -38,6 +38,12 @@ pub trait Dialer: Debug + Send + Sync {
         let answer = ask(channel.as_mut(), greeting, IfNotLeading::Forward, deadline.at_most(step_timeout))?;
         Ok((channel, answer))
     }
+
+    /// Whether a node may take the user of a connection from a certificate.
+    #[doc(hidden)]
+    fn may_show_certificate(&self) -> bool {
+        false
+    }
 }
 
 /// An open connection to one node.

@@ -10,6 +10,7 @@ use raftkv_base::Random;
 use super::addresses::Addresses;
 use super::connecting::ConnectedNode;
 use super::connection::TcpDialer;
+use super::home::FirstHome;
 use super::login::Login;
 use super::session::SessionState;
 use super::settings::TIMEOUT_MAX;
@@ -32,6 +33,8 @@ pub struct Client {
     pub(super) session: SessionState,
     /// The client's credentials, if it has any.
     pub(super) login: Option<Login>,
+    /// Counts only without `login`.
+    pub(super) certificate_home: FirstHome,
     /// The current trace. It is `Some` between [`Client::begin_trace`] and [`Client::end_trace`].
     pub(super) trace: Option<Trace>,
     /// See [`Client::end_calls_by`].
@@ -76,6 +79,7 @@ impl Client {
             node: None,
             checked_cluster: None,
             login: None,
+            certificate_home: FirstHome::default(),
             random,
             session: SessionState::Closed,
             trace: None,
@@ -101,6 +105,7 @@ impl Client {
             node: None,
             checked_cluster: self.checked_cluster.clone(),
             login: self.login.clone(),
+            certificate_home: self.certificate_home.clone(),
             random,
             session: SessionState::Closed,
             trace: None,

@@ -5,10 +5,11 @@
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
-use raftkv_api::{ErrorCode, IfNotLeading, Outcome, ReadBy, Reply, Request, Status};
+use raftkv_api::{Credentials, ErrorCode, Handling, IfNotLeading, Outcome, ReadBy, Reply, Request, Status};
 use raftkv_base::NodeId;
 
 use super::channel::ask;
+use super::home::names_homes;
 use super::login::{LOGIN_TIME_FACTOR, Login};
 use super::retry::Failure;
 use super::{Channel, Client, Deadline, Error};
@@ -28,6 +29,8 @@ pub(super) struct ConnectedNode {
     pub(super) channel: Box<dyn Channel>,
     /// When the node last sent its status.
     status_at: Instant,
+    /// The client's certificate may name a user, and the client has yet to ask this node for the user's home.
+    needs_home_check: bool,
 }
 
 impl Client {
@@ -88,6 +91,29 @@ impl Client {
             return Err(Failure::Final(error));
         }
         self.connect_to_any_node(deadline)
+    }
+
+    /// Like [`Client::ensure_connected`]. If `request` may name keys, the connection also has the client's first home.
+    ///
+    /// The greeting can't show the home of a certificate, because a starting node answers it before it knows the users. An empty
+    /// login waits for them, and keeps the connection from following its user into another home.
+    pub(super) fn ensure_connected_for(&mut self, request: &Request, deadline: Deadline<'_>) -> Result<(), Failure> {
+        self.ensure_connected(deadline)?;
+        let Some(address) = self.node.as_ref().filter(|node| node.needs_home_check).map(|node| node.address.clone())
+        else {
+            return Ok(());
+        };
+        if matches!(request.describe().handling, Handling::AboutNode | Handling::ListMembers | Handling::ChangeMembers)
+        {
+            return Ok(());
+        }
+        let identity = match self.exchange(&Request::Login(Box::new(Credentials::token(""))), deadline)? {
+            Outcome::LoggedIn(identity) => identity,
+            other => return Err(Failure::Final(Error::mismatched_answer(&address, &other))),
+        };
+        self.certificate_home.check(&identity.home).map_err(Failure::Final)?;
+        self.node.as_mut().expect("the node has answered").needs_home_check = false;
+        Ok(())
     }
 
     /// Tries each known address once, until a node accepts the client.
@@ -214,6 +240,7 @@ impl Client {
             cluster: formed_cluster(&status),
             channel,
             status_at: raftkv_clock::instant(),
+            needs_home_check: self.login.is_none() && self.dialer.may_show_certificate() && names_homes(&status),
         });
         Ok(())
     }

@@ -59,6 +59,10 @@ impl Dialer for TlsDialer {
         };
         race.encrypted(&new_session).greet().map_err(|error| self.with_fault_of_files(error))
     }
+
+    fn may_show_certificate(&self) -> bool {
+        true
+    }
 }
 
 impl TlsDialer {

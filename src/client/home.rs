@@ -1,9 +1,10 @@
-//! Keeps a client in the home of its first login. Pure.
+//! Keeps a client in the home of its first connection. Pure.
 //!
 //! A change of a user's home ends the user's logins, and the client logs in again by itself. The same names would then stand for
 //! other keys: a watch would miss the switch, and a lock could get a second holder. So the client fails, as for another cluster.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
 
 use raftkv_api as api;
 use raftkv_api::access::Home;
@@ -15,10 +16,17 @@ use super::Error;
 /// An older node names no home in its answer to a login.
 const FIRST_NAMING_RELEASE: Release = Release::new(0, 4, 0);
 
+pub(super) fn names_homes(node: &Status) -> bool {
+    !RELEASES.iter().any(|(release, _)| *release < FIRST_NAMING_RELEASE && release.to_string() == node.version)
+}
+
+/// The home on the first connection that a client or one of its clones has used.
+#[derive(Clone, Debug, Default)]
+pub(super) struct FirstHome(Arc<OnceLock<Home>>);
+
 #[derive(Debug, Default)]
 pub(super) struct KnownHomes {
-    /// The home on the first connection that the client has used.
-    first: Option<Home>,
+    first: FirstHome,
     /// The home of the last login at each address. A login may reach a node of another cluster, which the client then leaves.
     by_address: BTreeMap<String, Home>,
 }
@@ -29,13 +37,17 @@ impl KnownHomes {
     }
 
     /// Call this once the node at `address` has shown by its `status` that it belongs to the client's cluster.
-    pub(super) fn check(&mut self, address: &str, status: &Status) -> Result<(), Error> {
-        if RELEASES.iter().any(|(release, _)| *release < FIRST_NAMING_RELEASE && release.to_string() == status.version)
-        {
+    pub(super) fn check(&self, address: &str, status: &Status) -> Result<(), Error> {
+        if !names_homes(status) {
             return Ok(());
         }
-        let home = self.by_address.get(address).expect("each connection begins with a login");
-        let first = self.first.get_or_insert_with(|| home.clone());
+        self.first.check(self.by_address.get(address).expect("each connection begins with a login"))
+    }
+}
+
+impl FirstHome {
+    pub(super) fn check(&self, home: &Home) -> Result<(), Error> {
+        let first = self.0.get_or_init(|| home.clone());
         if first == home {
             return Ok(());
         }

@@ -49,7 +49,7 @@
 // |---|---|
 // | `client`, `settings`, `error`, `deadline` | the client's state, and the types of every call |
 // | `call`, `retry`, `session`, `tracing` | the path of a request, with its retries; begin at `call` |
-// | `connecting`, `addresses`, `membership`, `login`, `one_cluster`, `rate` | the choice of a node, and the greeting |
+// | `connecting`, `addresses`, `membership`, `login`, `home`, `one_cluster`, `rate` | the choice of a node, and the greeting |
 // | `channel`, `connection`, `encrypted`, `race`, `pipeline`, `loopback` | sockets, TLS and frames |
 // | `threads` | threads and waits, which the simulator replaces |
 // | `keys`, `pages`, `transactions`, `leases`, `batch`, `script_writer` | the calls for data |

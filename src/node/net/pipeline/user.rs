@@ -9,6 +9,7 @@
 //! | any | a login succeeds but names no user, as an empty login does | the certificate's user, or else anonymous |
 //! | anonymous | a login fails in a cluster with users | [`Caller::FAILED`] |
 //! | not from a login | the cluster's users change | the user that the certificate names now |
+//! | from the certificate, after an empty login | the user's home changes | [`Caller::FAILED`], because the login has named the old home |
 //!
 //! The user changes only while no other request is open. So a login waits until all earlier requests have their
 //! replies, and the connection decodes no later request until the login is answered.
@@ -35,6 +36,10 @@ pub fn has_secret(request: &Request) -> bool {
     }
 }
 
+fn failed_user() -> Arc<Identity> {
+    Arc::new(Identity { caller: Caller::FAILED, ..Identity::default() })
+}
+
 #[derive(Debug, Default)]
 pub struct ConnectionUser {
     state: UserState,
@@ -47,6 +52,8 @@ pub struct ConnectionUser {
     seen_access_changes: u64,
     /// Whether the present user comes from a login, and not from the certificate.
     has_login: bool,
+    /// The home that the answer to an empty login has named. The client relies on it.
+    named_home: Option<Home>,
 }
 
 impl ConnectionUser {
@@ -111,23 +118,29 @@ impl ConnectionUser {
         }
         self.seen_access_changes = changes;
         if !self.has_login {
-            self.state.identity = Arc::clone(&self.certificate_user);
+            self.state.identity = self.user_without_login();
         }
+    }
+
+    fn user_without_login(&self) -> Arc<Identity> {
+        if self.named_home.as_ref().is_some_and(|named| *named != self.certificate_user.home) {
+            return failed_user();
+        }
+        Arc::clone(&self.certificate_user)
     }
 
     /// Applies the reply to a login, by the table at the top of this file.
     pub fn on_login(&mut self, reply: &ReplyResult) {
         let identity = match reply {
             Ok(Outcome::LoggedIn(identity)) => {
+                self.named_home = (identity.caller.is_anonymous() && !self.has_login).then(|| identity.home.clone());
                 Some(identity).filter(|identity| !identity.caller.is_anonymous()).cloned()
             }
-            _ if self.state.has_users && self.caller().is_anonymous() => {
-                Some(Arc::new(Identity { caller: Caller::FAILED, ..Identity::default() }))
-            }
+            _ if self.state.has_users && self.caller().is_anonymous() => Some(failed_user()),
             _ => return,
         };
         self.has_login = identity.is_some();
-        self.state.identity = identity.unwrap_or_else(|| Arc::clone(&self.certificate_user));
+        self.state.identity = identity.unwrap_or_else(|| self.user_without_login());
         self.has_changed = true;
     }
 }

@@ -13,6 +13,7 @@ use raftkv_api::{CapacityLimit, Error, ErrorCode, Outcome, Reply};
 use raftkv_auth::logins::{JobResult, LoginAttempt, Logins, PasswordVerdict};
 use raftkv_auth::{Access, ROOT, secrets};
 use raftkv_base::Moment;
+use raftkv_interthread::users::starting::may_lack_home;
 
 use crate::access::AccessSettings;
 use crate::access::auditing::Auditor;
@@ -104,6 +105,9 @@ impl Authenticator {
     ) -> Option<Reply> {
         // This node's state may lack the user. The client must not conclude that it has no home.
         if self.mode == AccessMode::Off && !knows_user_of(&turn.state, credentials) && !is_logout(credentials) {
+            return Some(no_leader_reply(turn));
+        }
+        if is_logout(credentials) && may_lack_home(turn.state.shared()) {
             return Some(no_leader_reply(turn));
         }
         let login = QueuedLogin { recipient, user: None, rules: RulesFreshness::Unconfirmed };
@@ -208,16 +212,17 @@ impl Authenticator {
     }
 }
 
-/// The reply to a login without effect. It has no caller, but names the user that the connection has by its certificate.
+/// The reply to a login without effect. It has no caller, but names the user and the home that the connection has by its
+/// certificate.
 fn reply_without_login(turn: &TurnContext, recipient: Recipient) -> Reply {
-    let user = certified_user(&turn.state, recipient.caller()).unwrap_or_default();
-    turn.cluster.reply(Ok(Outcome::LoggedIn(Arc::new(Identity { user, ..Identity::default() }))))
+    let Identity { user, home, .. } = certified_user(&turn.state, recipient.caller()).unwrap_or_default();
+    turn.cluster.reply(Ok(Outcome::LoggedIn(Arc::new(Identity { user, home, ..Identity::default() }))))
 }
 
-fn certified_user(state: &StateMachine, caller: Caller) -> Option<String> {
+fn certified_user(state: &StateMachine, caller: Caller) -> Option<Identity> {
     let access = state.shared().served.access();
     let certified = access.rights_of(caller).and_then(|rights| access.identify_certificate(&rights.user));
-    certified.filter(|identity| identity.caller == caller).map(|identity| identity.user)
+    certified.filter(|identity| identity.caller == caller)
 }
 
 fn identify_signed(state: &StateMachine, token: &Secret, now_s: u64) -> Result<Identity, Error> {
