@@ -228,10 +228,16 @@ struct ChainTexts {
 
 impl ChainTexts {
     fn new(key: KeyPair) -> ChainTexts {
+        ChainTexts::with_intermediate_years(key, 1975..4096)
+    }
+
+    fn with_intermediate_years(key: KeyPair, years: std::ops::Range<i32>) -> ChainTexts {
         let root = TestAuthority::new();
         let (mut params, intermediate_key) = (CertificateParams::default(), KeyPair::generate().unwrap());
         params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
         params.distinguished_name.push(DnType::CommonName, "intermediate");
+        params.not_before = date_time_ymd(years.start, 1, 1);
+        params.not_after = date_time_ymd(years.end, 1, 1);
         let intermediate = params.signed_by(&intermediate_key, &root.issuer).unwrap().pem();
         let mut own = CertificateParams::new(["node1.raftkv.internal".to_string()]).unwrap();
         own.distinguished_name.push(DnType::CommonName, "own");
@@ -263,6 +269,27 @@ fn the_content_of_a_key_decides_its_form_and_not_its_label() {
             assert_eq!(fault_of_node(texts.map(String::as_str)), None, "{algorithm:?} {label}");
         }
     }
+}
+
+#[test]
+fn the_dates_of_an_intermediate_are_not_blamed_on_the_own_certificate() {
+    for (years, cause) in
+        [(1975..1976, "an authority that has expired"), (3000..3001, "an authority that is not valid yet")]
+    {
+        let ChainTexts { root, intermediate, own, key } =
+            ChainTexts::with_intermediate_years(KeyPair::generate().unwrap(), years);
+        let fault = fault_of_node([&format!("{own}{intermediate}"), &key, &root]).unwrap();
+        assert!(fault.contains(cause), "{fault}");
+    }
+}
+
+#[test]
+fn a_key_of_openssh_is_refused_for_its_format() {
+    let ChainTexts { root, intermediate, own, .. } = ChainTexts::new(KeyPair::generate().unwrap());
+    let key =
+        "-----BEGIN OPENSSH PRIVATE KEY-----\nb3BlbnNzaC1rZXktdjEAAAAABG5vbmUA\n-----END OPENSSH PRIVATE KEY-----\n";
+    let fault = fault_of_node([&format!("{own}{intermediate}"), key, &root]).unwrap();
+    assert!(fault.contains("key.pem, line 1: this key has OpenSSH's format"), "{fault}");
 }
 
 #[test]

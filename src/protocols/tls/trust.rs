@@ -321,6 +321,11 @@ fn own_key(
     provider: &CryptoProvider,
 ) -> Result<CertifiedKey, CertificateError> {
     let unusable = || key.location.error("use a key of the kind P-256, P-384, Ed25519, or RSA with 2048 to 8192 bits");
+    if key.block.der.starts_with(b"openssh-key-v1") {
+        return Err(key
+            .location
+            .error("this key has OpenSSH's format; use the certificate's key as PKCS #8, which openssl writes"));
+    }
     // As in etcd and OpenSSL, the content shows the key's form. Some programs write the label of another form.
     let secret = PrivateKeyDer::try_from(key.block.der.clone()).map_err(|_| unusable())?;
     let secret = provider.key_provider.load_private_key(secret).map_err(|_| unusable())?;

@@ -19,6 +19,7 @@ use webpki::{EndEntityCert, VerifiedPath};
 use super::authorities::Authorities;
 use super::go_rules::Purpose;
 use super::names::check_server_name;
+use super::x509::Certificate;
 use super::{Anonymous, Counterpart, TlsRules};
 
 /// The memory for the chains of one second.
@@ -148,12 +149,19 @@ impl Verifier {
                 webpki::Error::UnknownIssuer
             })
         };
-        let first = EndEntityCert::try_from(first).map_err(fault)?;
-        match first.verify_for_usage(self.algorithms.all, anchors, rest, now, purpose, None, Some(&check)) {
+        let has_valid_dates =
+            || Certificate::parse(first).is_some_and(|own| (own.lifetime.start..=own.lifetime.expires).contains(&time));
+        let end_entity = EndEntityCert::try_from(first).map_err(fault)?;
+        match end_entity.verify_for_usage(self.algorithms.all, anchors, rest, now, purpose, None, Some(&check)) {
             Ok(_) => Ok(()),
             Err(webpki::Error::CaUsedAsEndEntity) if is_trusted_itself() => Ok(()),
             Err(webpki::Error::UnknownIssuer) if self.rules.is_some() && is_trusted_itself() => Ok(()),
-            Err(error) => Err(refusal.take().unwrap_or_else(|| fault(error).into())),
+            Err(error) => Err(refusal.take().unwrap_or_else(|| match error {
+                // webpki does not say whose dates are wrong. A fault without a context stands for an authority's dates.
+                webpki::Error::CertExpired { .. } if has_valid_dates() => Fault::Expired.into(),
+                webpki::Error::CertNotValidYet { .. } if has_valid_dates() => Fault::NotValidYet.into(),
+                error => fault(error).into(),
+            })),
         }
     }
 }
