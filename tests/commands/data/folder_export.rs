@@ -47,6 +47,22 @@ fn new_files_are_private_or_get_the_named_mode_whatever_the_umask() {
 }
 
 #[test]
+fn the_list_has_the_permissions_that_all_its_files_share() {
+    let site = site();
+    let mode_after = |script: &str, options: &str| {
+        site.succeed(&format!("{script}; raftkv export c/ --dir out {options}"));
+        site.succeed("stat -c %a out/.raftkv-export")
+    };
+    assert_eq!(mode_after("true", ""), "600\n");
+    assert_eq!(mode_after("raftkv put c/new 3", "--mode 644"), "600\n");
+    assert_eq!(mode_after("chmod 755 out/a out/sub/b", ""), "644\n");
+    assert_eq!(mode_after("raftkv put c/a 9", ""), "644\n");
+    assert_eq!(mode_after("chmod 640 out/sub/b", "--mode 644"), "640\n");
+    assert_eq!(mode_after("raftkv put c/private 4", ""), "600\n");
+    assert_eq!(mode_after("raftkv delete c/private", "--delete"), "640\n");
+}
+
+#[test]
 fn only_files_that_an_export_has_written_are_removed() {
     let site = site();
     site.succeed("echo mine > out/foreign; echo edited > out/a; raftkv delete --prefix c/");

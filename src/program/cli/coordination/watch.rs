@@ -31,7 +31,7 @@ Examples:
   raftkv watch services/                      prints lines like 13 PUT services/a up, and 14 DELETE services/a
   raftkv watch services/ --from 13 --json
   raftkv watch --key config -- sh -c 'if [ $RAFTKV_EVENT = PUT ]; then cat > app.conf && systemctl reload app; fi'
-  raftkv watch config/ --initial --batch -- sh -c 'raftkv export config/ --dir /etc/app && systemctl reload app'
+  raftkv watch config/ --initial --batch -- sh -c 'raftkv export config/ --dir /etc/app --mode 640 && systemctl reload app'
 
 The command runs once for each change, in order. It gets the value on its standard input, and RAFTKV_REVISION, \
 RAFTKV_EVENT (PUT or DELETE) and RAFTKV_KEY in its environment. If it fails, the watch ends with its exit status.

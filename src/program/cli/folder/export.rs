@@ -229,15 +229,16 @@ impl FolderExport<'_> {
     /// manifest of the finished changes.
     fn apply(&self, folder: &TargetFolder, mut written: Manifest, changes: &FileChanges<'_>) -> Result<(), Failure> {
         let name = manifest::NAME.as_bytes();
-        let save =
-            |manifest: &Manifest| folder.replace(name, &manifest.encode()).map_err(|error| self.fault(name, error));
+        let save = |manifest: &Manifest| folder.save_manifest(manifest).map_err(|error| self.fault(name, error));
         let mut write_ahead = written.clone();
         if !changes.writes.is_empty() {
             changes.writes.iter().for_each(|(path, content)| write_ahead.add(path, content));
             save(&write_ahead)?;
         }
         match self.change_files(folder, changes, &mut written) {
-            Ok(()) if write_ahead == changes.manifest && !changes.manifest.has_ttls() => Ok(()),
+            Ok(()) if write_ahead == changes.manifest && !changes.manifest.has_ttls() => {
+                folder.update_manifest_mode(&changes.manifest).map_err(|error| self.fault(name, error))
+            }
             Ok(()) => save(&changes.manifest),
             Err(failure) => {
                 // The manifest should not claim the unwritten files. The first error is the one to report.

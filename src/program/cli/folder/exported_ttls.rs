@@ -46,6 +46,11 @@ fn read_manifest(folder: &Path) -> Result<Option<Manifest>, Failure> {
             unusable(&path, "this list of exported files and their TTLs is damaged; export again, or remove it")
         }),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => Err(unusable(
+            &path,
+            "you may not read this list of exported files, and the import needs its TTLs; import as its owner, or let the owner \
+             export again once you may read all exported files. If no key expires, you can also import a copy without the list",
+        )),
         Err(error) => Err(unusable(&path, error)),
     }
 }

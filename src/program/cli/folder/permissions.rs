@@ -6,18 +6,21 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::str::FromStr;
 
-use rustix::fs::{XattrFlags, fgetxattr, fremovexattr, fsetxattr};
+use rustix::fs::{Mode, Stat, XattrFlags, fgetxattr, fremovexattr, fsetxattr};
 use rustix::io::Errno;
+use rustix::process::umask;
 
 /// The extended attributes that decide about access, with their names for people.
 const ACCESS_ATTRIBUTES: [(&str, &str); 3] =
     [("system.posix_acl_access", "ACL"), ("system.nfs4_acl", "ACL"), ("security.selinux", "SELinux label")];
 /// The limit of Linux.
 const ATTRIBUTE_BYTES_MAX: usize = 64 * 1024;
-const MODE_BITS: u32 = 0o777;
+pub const MODE_BITS: u32 = 0o777;
 const READ_BITS: u32 = 0o444;
 const OWNER_READ_BIT: u32 = 0o400;
 const OWNER_BITS: u32 = 0o700;
+const GROUP_BITS: u32 = 0o070;
+const EXECUTE_BITS: u32 = 0o111;
 
 /// The mode of the files that an export creates.
 #[derive(Clone, Copy, Debug)]
@@ -49,6 +52,31 @@ impl FromStr for NewFileMode {
             _ => Err("use three octal digits as for chmod, such as 640"),
         }
     }
+}
+
+/// Lets `create` give a file or a folder exactly its mode. A later `chmod` would clear the setgid bit that a subfolder inherits.
+pub fn without_umask<T>(create: impl FnOnce() -> T) -> T {
+    let mask = umask(Mode::empty());
+    let created = create();
+    umask(mask);
+    created
+}
+
+/// The mode with which a file of `group` admits nobody whom the file with this `status` refuses.
+pub fn mode_for_group(status: &Stat, group: u32) -> u32 {
+    #[allow(clippy::useless_conversion, reason = "a mode has 16 bits on macOS")]
+    let mode = u32::from(status.st_mode) & MODE_BITS;
+    if status.st_gid == group {
+        return mode;
+    }
+    // The members of `group` are other users for that file.
+    let others_as_group = (mode << 3) & GROUP_BITS;
+    mode & (!GROUP_BITS | others_as_group)
+}
+
+/// The bits that all `modes` share, for a file that is no program and that its owner reads again. `None`: there is no mode.
+pub fn shared_mode(modes: impl Iterator<Item = u32>) -> Option<u32> {
+    modes.reduce(|one, other| one & other).map(|shared| (shared & !EXECUTE_BITS) | OWNER_READ_BIT)
 }
 
 /// The mode comes last. With an ACL, the mode's bits for the group are the ACL's mask, which the group itself must never get.

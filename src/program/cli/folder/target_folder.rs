@@ -5,16 +5,16 @@
 
 use std::fs::{DirBuilder, File};
 use std::io::{self, Read, Write};
-use std::os::fd::OwnedFd;
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::Path;
 
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, RawMode, fsync, mkdirat, openat, renameat, statat, unlinkat};
 use rustix::io::Errno;
-use rustix::process::umask;
 
-use super::permissions::{self, NewFileMode};
-use super::{is_reserved, manifest};
+use super::is_reserved;
+use super::manifest::{self, Manifest};
+use super::permissions::{self, NewFileMode, without_umask};
 
 /// A file has this name until it is complete. The folder's lock makes one name enough.
 pub const TEMPORARY_NAME: &str = ".raftkv-export.partial";
@@ -62,12 +62,8 @@ pub struct TargetFolder {
 
 impl TargetFolder {
     /// Creates the folder if necessary, and waits for its lock.
-    ///
-    /// It clears the umask of the process, so that new files get exactly `new_mode`. A later `chmod` would also clear the setgid
-    /// bit that a subfolder inherits.
     pub fn lock(path: &Path, new_mode: NewFileMode) -> io::Result<TargetFolder> {
-        umask(Mode::empty());
-        DirBuilder::new().recursive(true).mode(new_mode.of_folders()).create(path)?;
+        without_umask(|| DirBuilder::new().recursive(true).mode(new_mode.of_folders()).create(path))?;
         let folder = File::open(path)?;
         folder.lock()?;
         Ok(TargetFolder { folder, new_mode })
@@ -97,14 +93,61 @@ impl TargetFolder {
 
     /// Replaces or creates a file, atomically and durably.
     pub fn replace(&self, path: &[u8], content: &[u8]) -> io::Result<()> {
+        self.replace_with(path, self.new_mode, |mut file| file.write_all(content))
+    }
+
+    /// Like [`TargetFolder::replace`], for the manifest.
+    pub fn save_manifest(&self, manifest: &Manifest) -> io::Result<()> {
+        self.replace_with(manifest::NAME.as_bytes(), NewFileMode::PRIVATE, |mut file| {
+            self.set_shared_mode(file, manifest)?;
+            file.write_all(&manifest.encode())
+        })
+    }
+
+    /// Updates only the mode of the saved `manifest`, because somebody may have changed the modes of its files.
+    pub fn update_manifest_mode(&self, manifest: &Manifest) -> io::Result<()> {
+        match open_file(&self.folder, manifest::NAME.as_bytes()) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            file => self.set_shared_mode(&file?, manifest),
+        }
+    }
+
+    /// Gives the manifest's `file` the permissions that all listed files share. An import of the files needs its TTLs. But its
+    /// hashes let a reader guess the content of each file.
+    fn set_shared_mode(&self, file: &File, manifest: &Manifest) -> io::Result<()> {
+        let own = file.metadata()?;
+        let mode_of = |path: &Vec<u8>| {
+            let status =
+                self.open_parent(path).and_then(|parent| statat(parent, file_name(path), AtFlags::SYMLINK_NOFOLLOW));
+            match status {
+                Ok(status) if FileType::from_raw_mode(status.st_mode).is_file() => {
+                    permissions::mode_for_group(&status, own.gid())
+                }
+                // The export has yet to create this file.
+                _ => self.new_mode.of_files(),
+            }
+        };
+        let mode = permissions::shared_mode(manifest.paths().map(mode_of)).unwrap_or(self.new_mode.of_files());
+        if own.mode() & permissions::MODE_BITS != mode {
+            file.set_permissions(PermissionsExt::from_mode(mode))?;
+        }
+        Ok(())
+    }
+
+    fn replace_with(
+        &self,
+        path: &[u8],
+        new_mode: NewFileMode,
+        write: impl FnOnce(&File) -> io::Result<()>,
+    ) -> io::Result<()> {
         let parent = self.create_parent(path)?;
         let name = file_name(path);
         let status = statat(&parent, name, AtFlags::SYMLINK_NOFOLLOW);
         let is_file = status.is_ok_and(|status| FileType::from_raw_mode(status.st_mode).is_file());
         let old = is_file.then(|| open_file(&parent, name)).transpose()?;
         remove_temporary(&parent);
-        self.create_temporary(&parent, name, old)
-            .and_then(|mut file| file.write_all(content).and_then(|()| file.sync_all()))
+        create_temporary(&parent, new_mode, old)
+            .and_then(|file| write(&file).and_then(|()| file.sync_all()))
             .and_then(|()| Ok(renameat(&parent, TEMPORARY_NAME, &parent, name)?))
             .inspect_err(|_| remove_temporary(&parent))?;
         sync_folder(&parent)
@@ -123,20 +166,6 @@ impl TargetFolder {
         Ok(())
     }
 
-    /// Creates the empty file that will get this `name`. It has the permissions of the `old` file.
-    fn create_temporary(&self, parent: &OwnedFd, name: &[u8], old: Option<File>) -> io::Result<File> {
-        let mode = if old.is_some() { NewFileMode::PRIVATE } else { self.new_mode };
-        let flags = NO_LINK | OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL;
-        let file = File::from(openat(parent, TEMPORARY_NAME, flags, raw_mode(mode.of_files()))?);
-        let Some(old) = old else { return Ok(file) };
-        permissions::copy(&old, &file)?;
-        // The hashes in the manifest let a reader guess the content of each new file.
-        if name == manifest::NAME.as_bytes() {
-            file.set_permissions(PermissionsExt::from_mode(self.new_mode.of_files()))?;
-        }
-        Ok(file)
-    }
-
     fn open_parent(&self, path: &[u8]) -> Result<OwnedFd, Errno> {
         parents(path).try_fold(open_folder(&self.folder, b".")?, |outer, folder| open_folder(outer, file_name(folder)))
     }
@@ -144,7 +173,7 @@ impl TargetFolder {
     fn create_parent(&self, path: &[u8]) -> io::Result<OwnedFd> {
         let mut outer = open_folder(&self.folder, b".")?;
         for name in parents(path).map(file_name) {
-            match mkdirat(&outer, name, raw_mode(self.new_mode.of_folders())) {
+            match without_umask(|| mkdirat(&outer, name, raw_mode(self.new_mode.of_folders()))) {
                 Ok(()) => sync_folder(&outer)?,
                 Err(Errno::EXIST) => {}
                 Err(error) => return Err(error.into()),
@@ -155,11 +184,22 @@ impl TargetFolder {
     }
 }
 
-fn open_folder(outer: impl std::os::fd::AsFd, name: &[u8]) -> Result<OwnedFd, Errno> {
+/// Creates an empty file. It has the permissions of the `old` file that it will replace, or else `new_mode`.
+fn create_temporary(parent: &OwnedFd, new_mode: NewFileMode, old: Option<File>) -> io::Result<File> {
+    let mode = if old.is_some() { NewFileMode::PRIVATE } else { new_mode };
+    let flags = NO_LINK | OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL;
+    let file = File::from(without_umask(|| openat(parent, TEMPORARY_NAME, flags, raw_mode(mode.of_files())))?);
+    if let Some(old) = old {
+        permissions::copy(&old, &file)?;
+    }
+    Ok(file)
+}
+
+fn open_folder(outer: impl AsFd, name: &[u8]) -> Result<OwnedFd, Errno> {
     openat(outer, name, NO_LINK | OFlags::DIRECTORY, Mode::empty())
 }
 
-fn open_file(folder: &OwnedFd, name: &[u8]) -> io::Result<File> {
+fn open_file(folder: impl AsFd, name: &[u8]) -> io::Result<File> {
     Ok(File::from(openat(folder, name, NO_LINK | OFlags::NONBLOCK, Mode::empty())?))
 }
 

@@ -63,7 +63,7 @@ Examples:
   raftkv export users/ --json | jq -r .key
   raftkv export | raftkv import --server other:5001      copies all keys to another cluster
   raftkv export --from monday.backup --output monday.txt
-  raftkv export config/ --dir /etc/app --delete          one file for each key
+  raftkv export config/ --dir /etc/app --mode 640 --delete   one file for each key
 
 Exit status: 0 done, 1 refused, or the output can't be written, 3 unreachable. After an error, the last line on standard \
 output begins with ERR, and raftkv import refuses it.")]
