@@ -42,6 +42,25 @@ fn a_cut_value_replaces_no_whole_one_and_is_stored_only_with_a_warning() {
 }
 
 #[test]
+fn the_advice_for_a_cut_export_stores_no_cut_value() {
+    let site = Site::prepare(1).start(&[]);
+    site.succeed("raftkv put a 1; raftkv put b 123456789; raftkv export | head -c -19 > cut");
+    let said = site.expect("raftkv import cut", 1, "lacks its end");
+    let (filter, _) = said.split_once("through ").unwrap().1.split_once(", or JSON").unwrap();
+    site.succeed(&format!("cat cut | {filter} | raftkv import --prefix part/"));
+    assert_eq!(site.succeed("raftkv list part/"), "part/a\n");
+}
+
+#[test]
+fn the_options_for_a_directory_are_refused_with_a_pipe() {
+    let site = Site::prepare(1).start(&[]);
+    for option in ["--hide-values", "--show-values"] {
+        site.expect(&format!("echo PUT z 1 | raftkv import {option}"), 2, "need a directory");
+    }
+    assert_eq!(site.succeed("raftkv list --count"), "0\n");
+}
+
+#[test]
 fn an_export_without_its_last_lines_is_refused_and_a_filtered_one_is_stored() {
     let site = Site::prepare(1).start(&[]);
     site.succeed("seq -f 'PUT k/%g v' 5 | raftkv import");

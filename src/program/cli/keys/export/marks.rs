@@ -15,8 +15,8 @@ use crate::input::lines::Ending;
 use crate::output::Format;
 
 pub const END_MISSING: &str = "the export lacks its end mark, which is white space after the last key, so it may be cut; export \
-                               or copy it again. If only an editor has dropped the mark, or if you want a part, pass the text \
-                               through grep PUT, or JSON through jq -c .";
+                               or copy it again. To load the text without its last line, whose value may be cut, pass it \
+                               through sed '$d' | grep PUT, or JSON through sed '$d' | jq -c .";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mark {

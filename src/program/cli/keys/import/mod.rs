@@ -146,6 +146,10 @@ impl From<io::Error> for ImportError {
 pub fn run(args: ImportArgs) -> Exit {
     match args.file.as_deref() {
         Some(path) if is_directory(path) || args.folder.is_given() => import_folder(path, &args),
+        None if args.folder.is_given() => {
+            Failure::usage("--show-values and --hide-values need a directory; an import of a text has no plan")
+                .report(args.json)
+        }
         _ => import_text(&args),
     }
 }
