@@ -80,16 +80,18 @@ fn print_from_cluster(args: HistoryArgs) -> Exit {
         }
     }
     let reaches_start = listing.versions.until.is_none() && listing.oldest > Revision::ZERO;
-    if listing.is_empty && !args.server.answers.json {
+    if reaches_start && listing.is_empty {
+        print_error(&format!(
+            "this key has not changed since revision {}, where the history begins; raftkv diff shows the changes below a prefix",
+            listing.oldest
+        ));
+    } else if reaches_start {
+        print_error(&format!("the history begins after revision {}; earlier changes are gone", listing.oldest));
+    } else if listing.is_empty && !args.server.answers.json {
         print_error(
             "history takes one exact key, which includes the home of its user unless you log in as that user; raftkv diff \
              shows the changes below a prefix",
         );
-    }
-    if reaches_start && listing.is_empty {
-        print_error(&format!("this key has not changed since revision {}, where the history begins", listing.oldest));
-    } else if reaches_start {
-        print_error(&format!("the history begins after revision {}; earlier changes are gone", listing.oldest));
     }
     listing.explain_unknown_authors();
     Exit::Done
