@@ -28,6 +28,7 @@ mkdir files; echo $VALUE-new > files/$KEY; echo $VALUE > files/new-$KEY
 echo $PASSWORD > password; echo $PASSWORD-of-backups > passphrase
 printf '%s\n' "IF VALUE $VALUE c/$KEY" "PUT c/$KEY $VALUE" > unmet.txt
 printf '%s\n' "IF VALUE $VALUE PUT c/$KEY $VALUE" "ADD c/$KEY 1" "TTL $VALUE PUT a b" "PASSWORD=$PASSWORD" > script.txt
+echo "@$VALUE" > at.txt; echo "$VALUE,a" > comma.txt; echo "{\"$VALUE\":\"x\"}" > object.txt; echo "TTL $VALUE PUT a b" > ttl.txt
 printf '%s\n' "PUT imported/$KEY $VALUE" "PUT c/$KEY \"$VALUE" > cut.txt
 printf '{"key":"c/%s","value":{"password":"%s"}}\n' $KEY $VALUE > nested.json
 printf '{"key":"c/%s","value":"%s\n' $KEY $VALUE > cut.json
@@ -53,7 +54,13 @@ pub const WITH_NODE: &[Case] = &[
     ("txn", "< cut.txt", 1, Keys),
     ("txn", "< settings.env", 1, Nothing),
     ("txn", "< password", 1, Nothing),
+    ("txn", "< at.txt", 1, Nothing),
+    ("txn", "< comma.txt", 1, Nothing),
+    ("txn", "< object.txt", 1, Nothing),
     ("client", "< password", 1, Nothing),
+    ("client", "< at.txt", 1, Nothing),
+    ("client", "< comma.txt", 1, Nothing),
+    ("client", "< object.txt", 1, Nothing),
     ("client", "< script.txt", 1, Keys),
     ("list", "", 0, Keys),
     ("list", "--values", 0, Values),
@@ -83,6 +90,7 @@ pub const WITH_NODE: &[Case] = &[
     ("import", "cut.txt", 1, Keys),
     ("import", "cut.json", 1, Keys),
     ("import", "nested.json", 0, Keys),
+    ("import", "ttl.txt", 1, Nothing),
     ("import", "password", 1, Nothing),
     ("import", "settings.env", 1, Nothing),
     ("import", "files --prefix c/ --dry-run", 6, Keys),

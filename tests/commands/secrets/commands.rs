@@ -82,9 +82,7 @@ impl Search {
         let (exit, output) = self.run(&line(patience), asks);
         assert_eq!(exit, status, "{}: {output}", line(patience));
         assert!(asks != Asks::Values || has_marker(&output, VALUE), "{}: {output}", line(patience));
-        // The answer to a condition has the value for a script's next attempt.
-        let has_condition = arguments.contains("--if-") || ["txn", "client", "demo"].contains(&command);
-        if self.has_option(command, "--json") && !has_condition {
+        if self.has_option(command, "--json") {
             self.run(&line(&format!("{patience} --json")), asks);
         }
     }
@@ -95,16 +93,34 @@ impl Search {
             "RAFTKV_PASSWORD=$PASSWORD-wrong raftkv get c/$KEY --user root",
             "RAFTKV_PASSWORD=$PASSWORD raftkv get c/$KEY --user root:$PASSWORD",
             "RAFTKV_TOKEN=$PASSWORD raftkv get c/$KEY",
-            "curl -u root:$PASSWORD $HTTP/v1/kv/c/$KEY -X PUT -H 'X-Raftkv: 1' -H 'If-None-Match: *' -d $VALUE",
-            "curl -u root:$PASSWORD-wrong $HTTP/v1/kv/c/$KEY",
-            "curl -H \"Origin: http://other.test\" $HTTP/v1/kv/c/$KEY -X PUT -d $VALUE",
-            "curl -u root:$PASSWORD $HTTP/metrics $HTTP/v1/status",
         ] {
-            self.run(line, Asks::Nothing);
+            assert_ne!(self.run(line, Asks::Nothing).0, 0, "{line}");
         }
-        let line = format!("*2\r\n$4\r\nINCR\r\n${}\r\nc/{KEY}\r", KEY.len() + 2);
-        let answer = netcat(&self.site.cluster, 1).say(&line).line();
-        self.leaks.search("INCR", &answer, &[VALUE]);
+        self.succeed("raftkv user password root --new-password-file password; raftkv redis prefix --remove");
+        for (line, statuses) in [
+            (
+                "-u root:$PASSWORD $HTTP/v1/kv/c/$KEY -X PUT -H 'X-Raftkv: 1' -H 'If-None-Match: *' -d $VALUE",
+                &[412][..],
+            ),
+            ("-u root:$PASSWORD-wrong $HTTP/v1/kv/c/$KEY", &[401]),
+            ("-H 'Origin: http://other.test' $HTTP/v1/kv/c/$KEY -X PUT -d $VALUE", &[403]),
+            ("-u root:$PASSWORD $HTTP/metrics $HTTP/v1/status", &[200, 200]),
+        ] {
+            let (_, output) = self.run(&format!("curl -w '\\ncode=%{{http_code}}\\n' {line}"), Asks::Nothing);
+            let codes = output.lines().filter_map(|line| line.strip_prefix("code=")?.parse::<u16>().ok());
+            assert_eq!(Vec::from_iter(codes), statuses, "{line}: {output}");
+        }
+        let mut redis = netcat(&self.site.cluster, 1);
+        let mut ask = |words: &[&str]| {
+            let parts = String::from_iter(words.iter().map(|word| format!("\n${}\r\n{word}\r", word.len())));
+            redis.say(&format!("*{}\r{parts}", words.len())).line()
+        };
+        assert_eq!(ask(&["AUTH", "root", PASSWORD]).trim_end(), "+OK");
+        for (key, cause) in [(format!("c/{KEY}"), "not an integer"), (format!("number/{KEY}"), "overflow")] {
+            let answer = ask(&["INCR", &key]);
+            assert!(answer.contains(cause), "{answer}");
+            self.leaks.search("INCR", &answer, &[VALUE, NUMBER]);
+        }
     }
 
     fn search_logs(&mut self) {

@@ -54,14 +54,15 @@ fn may_be_secret(word: &[u8]) -> bool {
     word.len() >= SECRET_BYTES_MIN && !is_keyword
 }
 
-/// Quotes, escapes and unusual characters stay, because they may be the fault.
+/// Quotes, escapes and unusual characters stay, because they may be the fault. The separators and a leading `@` stay, because the
+/// parser would give another message without them.
 fn mask(word: &mut [u8]) {
-    let mut at = 0;
+    let mut at = usize::from(word.starts_with(b"@"));
     while at < word.len() {
         at += match word[at..] {
             [b'\\', b'x', ..] => 4,
             [b'\\', ..] => 2,
-            [byte, ..] if byte.is_ascii_graphic() && byte != b'"' => {
+            [byte, ..] if byte.is_ascii_graphic() && !b"\"=:,".contains(&byte) => {
                 word[at] = b'*';
                 1
             }

@@ -8,6 +8,7 @@ use raftkv_wire::{Alternative, LineCommand, instead_of};
 
 use super::write::KeyWrite;
 use super::wrong;
+use crate::prompt::secrets::{LineContext, masked_message};
 
 pub const CR_ALONE: &str =
     "the lines end in CR alone, so they are one long line; end the lines with LF, for example with tr '\\r' '\\n'";
@@ -62,6 +63,7 @@ pub fn read_put(line: &[u8]) -> Result<Option<KeyWrite>, Error> {
     if line.contains(&b'\r') && raftkv_wire::check_returns(line).is_err() {
         return Err(wrong(CR_ALONE));
     }
+    let masked = |error: &Error| Error::new(error.code, masked_message(line, LineContext::Alone, error));
     match raftkv_wire::parse_line(line) {
         Ok(LineCommand::Empty) => Ok(None),
         Ok(LineCommand::Request { request: Request::Write(Operation::Put { key, value }), .. }) => {
@@ -78,8 +80,8 @@ pub fn read_put(line: &[u8]) -> Result<Option<KeyWrite>, Error> {
         Err(_) if is_put_with(line, b" value") => {
             Err(wrong("PUT requires a value after the key and a plain space; write \"\" for the empty value"))
         }
-        Err(error) if first_word(line).eq_ignore_ascii_case(b"PUT") => Err(error),
-        Err(error) if first_word(line).eq_ignore_ascii_case(b"TTL") && !is_setting(line) => Err(error),
+        Err(error) if first_word(line).eq_ignore_ascii_case(b"PUT") => Err(masked(&error)),
+        Err(error) if first_word(line).eq_ignore_ascii_case(b"TTL") && !is_setting(line) => Err(masked(&error)),
         _ if is_setting(line) => Err(wrong(unknown(line))),
         _ => Err(wrong("an import takes only PUT commands and JSON objects; raftkv client runs all commands")),
     }
