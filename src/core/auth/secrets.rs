@@ -32,7 +32,7 @@ pub(crate) const DECOY_HASH: &str = "$2b$10$......................4kvtVdQnS8yGmJ
 const WHOLE_PASSWORD_MARK: [u8; 4] = *b"rkv1";
 
 /// bcrypt cuts a long password. It also repeats a short one, with a zero byte in between, so `a` and `a\0a` have the same hash.
-fn is_seen_whole(password: &Secret) -> bool {
+fn is_hashed_whole(password: &Secret) -> bool {
     password.expose().len() <= PASSWORD_BYTES_MAX && !password.expose().contains(&0)
 }
 
@@ -49,7 +49,7 @@ pub(crate) fn cut_for<'a>(password: &'a Secret, hash: &Secret) -> Option<&'a [u8
 
 /// Slow. `salt` must be random.
 pub fn hash_password(password: &Secret, cost: u32, mut salt: [u8; 16]) -> Secret {
-    if is_seen_whole(password) {
+    if is_hashed_whole(password) {
         salt[..WHOLE_PASSWORD_MARK.len()].copy_from_slice(&WHOLE_PASSWORD_MARK);
     }
     let parts = bcrypt::hash_with_salt(password.expose(), cost, salt).expect("the cost is in bcrypt's range");
@@ -60,7 +60,7 @@ pub fn hash_password(password: &Secret, cost: u32, mut salt: [u8; 16]) -> Secret
 /// Slow, also for a password that is too long. A quick refusal would show that the user exists.
 pub fn verify_password(password: &Secret, hash: &Secret) -> bool {
     let fits = str::from_utf8(hash.expose()).is_ok_and(|hash| bcrypt::verify(password.expose(), hash).unwrap_or(false));
-    fits && (is_seen_whole(password) || !is_of_whole_password(hash))
+    fits && (is_hashed_whole(password) || !is_of_whole_password(hash))
 }
 
 /// Every node repeats this check, so it does not depend on a library.

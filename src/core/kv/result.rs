@@ -71,6 +71,8 @@ pub enum CommandResult {
 }
 
 /// Why a transaction or the command of a lease failed.
+///
+/// No message shows `value_start` or `number`, because a value may be a secret. The format of a session's results needs both.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TransactionError {
     NotANumber { key: Bytes, value_start: Bytes },

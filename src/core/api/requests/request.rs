@@ -399,7 +399,8 @@ pub enum Outcome {
     /// One result for each write of a write group, in order. An error in place of this outcome holds for all its writes.
     #[doc(hidden)]
     WriteGroup(Vec<Result<Outcome, Error>>),
-    /// The identity is anonymous if the login has no effect, as in a cluster without users. A client gets only the user's name.
+    /// The identity is anonymous if the login has no effect, as in a cluster without users.
+    /// A client gets only the user's name and home.
     #[doc(hidden)]
     LoggedIn(Arc<Identity>),
     #[doc(hidden)]

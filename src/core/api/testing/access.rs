@@ -38,7 +38,7 @@ pub fn credentials(random: &mut Random) -> Credentials {
     Credentials::password(maybe(random, name).unwrap_or_default(), bytes(random, 1))
 }
 
-/// A client never learns its caller or its home.
+/// A client learns its user and its home, but never its caller.
 pub(super) fn identity(random: &mut Random) -> Identity {
     Identity { user: name(random), home: Home(name(random).into()), ..Identity::default() }
 }

@@ -12,7 +12,7 @@ use raftkv_api::quoting::{Quotes, key_text, write_value};
 
 /// How a condition's text shows the value with which it compares.
 #[derive(Clone, Copy)]
-enum Operand {
+enum ComparedValue {
     Whole,
     Start,
     Hidden,
@@ -21,17 +21,17 @@ enum Operand {
 /// The sentence for a condition that did not hold. It names the state of the key. It shows neither the expected value nor the
 /// stored one, because messages end up in logs.
 pub fn describe_unmet(transaction: &Transaction, unmet: &Unmet) -> String {
-    unmet_text(transaction, unmet, Operand::Hidden)
+    unmet_text(transaction, unmet, ComparedValue::Hidden)
 }
 
 /// Like [`describe_unmet`], with the beginnings of both values. It is for a person at a terminal.
 pub fn describe_unmet_with_values(transaction: &Transaction, unmet: &Unmet) -> String {
-    let text = unmet_text(transaction, unmet, Operand::Start);
+    let text = unmet_text(transaction, unmet, ComparedValue::Start);
     let Some(found) = &unmet.found else { return text };
     format!("{text}; its value is {}", value_start(&found.value, unmet.value_bytes))
 }
 
-fn unmet_text(transaction: &Transaction, unmet: &Unmet, operand: Operand) -> String {
+fn unmet_text(transaction: &Transaction, unmet: &Unmet, operand: ComparedValue) -> String {
     let condition = transaction.conditions.get(unmet.condition);
     let condition = condition.map_or("a condition".to_string(), |condition| condition_text(condition, operand));
     let Some(Found { create_revision, mod_revision, version, .. }) = &unmet.found else {
@@ -45,7 +45,7 @@ fn unmet_text(transaction: &Transaction, unmet: &Unmet, operand: Operand) -> Str
 /// The lines between `TXN` and `COMMIT`.
 pub fn describe_transaction(transaction: &Transaction) -> impl Iterator<Item = String> {
     let Transaction { conditions, then, otherwise, .. } = transaction;
-    let conditions = conditions.iter().map(|condition| condition_text(condition, Operand::Whole));
+    let conditions = conditions.iter().map(|condition| condition_text(condition, ComparedValue::Whole));
     let between = (!otherwise.is_empty()).then(|| "ELSE".to_string());
     conditions.chain(then.iter().map(action_text)).chain(between).chain(otherwise.iter().map(action_text))
 }
@@ -68,16 +68,16 @@ fn word(key: &[u8]) -> String {
     key_text(key, Quotes::IfNeeded)
 }
 
-fn condition_text(Condition { key, expected }: &Condition, shown: Operand) -> String {
+fn condition_text(Condition { key, expected }: &Condition, shown: ComparedValue) -> String {
     let (subject, how, operand) = match expected.view() {
         ExpectedView::Exists => return format!("IF EXISTS {}", word(key)),
         ExpectedView::Absent => return format!("IF ABSENT {}", word(key)),
         ExpectedView::Value(how, value) => {
             let subject = if NumericOperand::find(expected).is_some() { "BYTES" } else { "VALUE" };
             let operand = match shown {
-                Operand::Whole => value_start(value, value.len()),
-                Operand::Start => value_start(&value[..value.len().min(UNMET_VALUE_BYTES_MAX)], value.len()),
-                Operand::Hidden => "...".to_string(),
+                ComparedValue::Whole => value_start(value, value.len()),
+                ComparedValue::Start => value_start(&value[..value.len().min(UNMET_VALUE_BYTES_MAX)], value.len()),
+                ComparedValue::Hidden => "...".to_string(),
             };
             (subject, how, operand)
         }
