@@ -191,8 +191,6 @@ fn check_answers(cluster: &Processes, questions: &str, expected: &str) {
         for part in ["error", "unmet"] {
             answer.get_mut(part).and_then(Value::as_object_mut).map(|part| part.remove("message"));
         }
-        // Older commands also printed the value that has failed a condition.
-        answer.get_mut("unmet").and_then(Value::as_object_mut).map(|unmet| unmet.remove("value"));
         answer["left_ms"] = answer["left_ms"].as_u64().map(|left_ms| left_ms.div_ceil(3_600_000)).into();
         answer
     };

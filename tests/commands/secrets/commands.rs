@@ -82,7 +82,9 @@ impl Search {
         let (exit, output) = self.run(&line(patience), asks);
         assert_eq!(exit, status, "{}: {output}", line(patience));
         assert!(asks != Asks::Values || has_marker(&output, VALUE), "{}: {output}", line(patience));
-        if self.has_option(command, "--json") {
+        // The answer to a condition has the value for a script's next attempt.
+        let has_condition = arguments.contains("--if-") || ["txn", "client", "demo"].contains(&command);
+        if self.has_option(command, "--json") && !has_condition {
             self.run(&line(&format!("{patience} --json")), asks);
         }
     }

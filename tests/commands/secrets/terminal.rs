@@ -42,7 +42,8 @@ fn a_script_gets_the_value_after_a_failed_condition_whole_or_not_at_all() {
     let site = site();
     let json = |said: String| said.parse::<Value>().unwrap();
     let said = site.expect("raftkv put --json --if-value first c/k new", 6, "\"mod_revision\":2");
-    assert!(!said.contains("second") && !said.contains("first"), "{said}");
+    assert!(said.matches("second").count() == 1 && !said.contains("first"), "{said}");
+    assert_eq!(json(said)["unmet"]["value"], "second");
 
     for bytes in [UNMET_VALUE_BYTES_MAX, UNMET_VALUE_BYTES_MAX + 1] {
         let value = "v".repeat(bytes);

@@ -102,8 +102,8 @@ fn commands_print_results_and_explain_unmet_conditions() {
     }
     let output = run(&cluster, &["txn", "--json"], "IF VERSION 9 n\nELSE\nADD n 1\n");
     let answer: Value = serde_json::from_slice(&output.stdout).unwrap();
-    let fields = json!([answer["committed"], answer["unmet"]["version"], answer["results"][0]["number"]]);
-    assert_eq!(fields, json!([false, 1, 2]), "{answer}");
+    let fields = json!([answer["committed"], answer["unmet"]["value"], answer["results"][0]["number"]]);
+    assert_eq!(fields, json!([false, "1", 2]), "{answer}");
 }
 
 #[test]

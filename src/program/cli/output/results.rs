@@ -31,8 +31,6 @@ pub fn answer(request: &Request, outcome: Outcome, form: LineForm, format: Forma
             let mut object = transaction_json(result, form);
             if let Some(why) = why_unmet(request, &outcome, Values::Hidden) {
                 object["unmet"]["message"] = json!(why);
-                // Nobody has asked for the stored value, and a command's output often leads to a log.
-                object["unmet"].as_object_mut().expect("it has the message").remove("value");
             }
             super::line(&mut out, &object);
         }
