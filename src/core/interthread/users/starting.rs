@@ -7,12 +7,14 @@
 //! 1. While the node has not caught up, the port holds the client's request, and sends the read [`ask_for_prefixes`] instead.
 //! 2. The port passes the answer to [`check_prefixes_known`]. It then looks up the prefixes and serves the request, or refuses it.
 //!
-//! A login needs none of this, because it waits like a read.
+//! A login with a secret needs none of this, because it waits like a read.
 //!
 //! The rule does not cover a node that has caught up once, and then lags. That node adds the old prefixes until it has applied a change.
 
 use raftkv_api::access::{AccessMode, AccessQuery, AccessReport};
-use raftkv_api::{Error, ErrorCode, Handling, Instruction, InstructionResult, Outcome, ReplyResult, Request};
+use raftkv_api::{
+    Credentials, Error, ErrorCode, Handling, Instruction, InstructionResult, Outcome, ReplyResult, Request,
+};
 
 use crate::SharedState;
 
@@ -25,6 +27,16 @@ pub fn may_lack_home(shared: &SharedState) -> bool {
 /// The other requests name no key. Operators need them most at a node that can't catch up.
 pub fn depends_on_home(request: &Request) -> bool {
     !matches!(request.describe().handling, Handling::AboutNode | Handling::ListMembers | Handling::ChangeMembers)
+}
+
+/// An empty login returns a connection to its certificate's user, and the answer names that user's home.
+pub fn is_logout(Credentials { user, secret, .. }: &Credentials) -> bool {
+    user.is_empty() && secret.expose().is_empty()
+}
+
+/// Whether a client in lines or frames would take its home from the answer.
+pub fn asks_for_home(request: &Request) -> bool {
+    matches!(request, Request::Login(credentials) if is_logout(credentials))
 }
 
 /// A read that needs no right. It waits for a leader, and until this node has applied the log, like any other read.

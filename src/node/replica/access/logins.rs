@@ -13,7 +13,7 @@ use raftkv_api::{CapacityLimit, Error, ErrorCode, Outcome, Reply};
 use raftkv_auth::logins::{JobResult, LoginAttempt, Logins, PasswordVerdict};
 use raftkv_auth::{Access, ROOT, secrets};
 use raftkv_base::Moment;
-use raftkv_interthread::users::starting::may_lack_home;
+use raftkv_interthread::users::starting::is_logout;
 
 use crate::access::AccessSettings;
 use crate::access::auditing::Auditor;
@@ -53,11 +53,6 @@ fn unknown_user() -> Error {
 /// A client with a mistyped or omitted name would work outside its home. Without users, no name can be right.
 fn may_ignore_unknown_user(access: &Access, credentials: &Credentials) -> bool {
     access.user_count() == 0 || (credentials.is_optional && access.ignores_logins())
-}
-
-/// Empty credentials end the login of a connection.
-fn is_logout(Credentials { user, secret, .. }: &Credentials) -> bool {
-    user.is_empty() && secret.expose().is_empty()
 }
 
 #[derive(Debug)]
@@ -105,9 +100,6 @@ impl Authenticator {
     ) -> Option<Reply> {
         // This node's state may lack the user. The client must not conclude that it has no home.
         if self.mode == AccessMode::Off && !knows_user_of(&turn.state, credentials) && !is_logout(credentials) {
-            return Some(no_leader_reply(turn));
-        }
-        if is_logout(credentials) && may_lack_home(turn.state.shared()) {
             return Some(no_leader_reply(turn));
         }
         let login = QueuedLogin { recipient, user: None, rules: RulesFreshness::Unconfirmed };
