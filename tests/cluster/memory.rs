@@ -7,7 +7,7 @@ use raftkv::api::{ErrorCode, Status};
 use raftkv::base::{LogIndex, Operation};
 use raftkv::client::{Client, Error};
 
-use crate::common::{Processes, WAIT_MAX, commands, eventually, repeat_until, report};
+use crate::common::{Processes, WAIT_MAX, commands, eventually, repeat_until, report, turn_for_heavy_load};
 
 const VALUE_BYTES: usize = 100_000;
 /// A client repeats a refused put for this long.
@@ -84,6 +84,7 @@ fn nodes_whose_data_take_60_percent_stay_within_their_memory() {
 /// Fills three nodes. Every value then changes twice while two nodes write snapshots, and the third one gets a snapshot.
 #[cfg(target_os = "linux")]
 fn fill_and_catch_up(memory_mib: u64, data_percent: u64) {
+    let _turn = turn_for_heavy_load();
     let options = ["--memory-mib", &memory_mib.to_string(), "--snapshot-log-mib", "1"];
     let mut cluster = Processes::start_with(3, &options);
     let keys = fill(&cluster);
@@ -125,6 +126,7 @@ fn peak_mib(cluster: &Processes, node: usize) -> u64 {
 fn a_full_node_with_a_backlog_catches_up_before_its_snapshot() {
     const MEMORY_MIB: u64 = 256;
     const SNAPSHOT_LINE: &str = "took a snapshot up to entry ";
+    let _turn = turn_for_heavy_load();
     let mut cluster = Processes::prepare(3);
     // The other nodes keep their log, so node 3 needs none of their snapshots.
     (1..=2).for_each(|node| cluster.add_options(node, &["--snapshot-log-mib", "4096"]));
@@ -155,6 +157,7 @@ fn a_full_node_with_a_backlog_catches_up_before_its_snapshot() {
 #[cfg(target_os = "linux")]
 fn a_node_gives_back_the_memory_of_scattered_deletes_and_has_space_for_other_sizes() {
     const KEYS: usize = 60_000;
+    let _turn = turn_for_heavy_load();
     let mut cluster = Processes::start_with(
         1,
         &["--memory-mib", "400", "--data-mib", "240", "--history-mib", "4", "--snapshot-log-mib", "0"],
@@ -185,6 +188,7 @@ fn a_node_gives_back_the_memory_of_scattered_deletes_and_has_space_for_other_siz
 #[test]
 fn a_start_with_a_large_damaged_snapshot_uses_the_older_one() {
     const KEYS: usize = 200;
+    let _turn = turn_for_heavy_load();
     let mut cluster = Processes::start_with(1, &["--snapshot-log-mib", "0"]);
     let mut client = cluster.client();
     for fill in [1, 2] {
@@ -212,6 +216,7 @@ fn a_start_with_a_large_damaged_snapshot_uses_the_older_one() {
 #[cfg(target_os = "linux")]
 fn a_prefix_delete_in_a_full_store_stays_within_the_memory_also_at_a_replay() {
     const MEMORY_MIB: u64 = 128;
+    let _turn = turn_for_heavy_load();
     let mut cluster = Processes::prepare(2);
     cluster.add_options(1, &["--memory-mib", &MEMORY_MIB.to_string(), "--data-mib", "64", "--log-memory-mib", "1"]);
     cluster.start_all();

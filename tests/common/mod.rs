@@ -403,6 +403,16 @@ pub fn free_ports(count: usize) -> Vec<u16> {
     ports
 }
 
+/// Waits until no other test writes gigabytes or starts hundreds of threads, also in another process. Several such tests at once
+/// would starve each other's nodes on a slow disk. The turn ends when the file is dropped.
+#[must_use]
+pub fn turn_for_heavy_load() -> File {
+    let path = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("heavy-load.lock");
+    let lock = File::create(path).expect("the folder of the tests is writable");
+    lock.lock().expect("the file can be locked");
+    lock
+}
+
 /// Reports what a test did, in figures. `tools/check --all` prints these lines at its end.
 pub fn report(line: &str) {
     use std::io::Write;

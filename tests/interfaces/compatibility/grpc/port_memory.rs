@@ -12,6 +12,7 @@ use raftkv::base::{Random, Watch};
 
 use super::*;
 use crate::common::site::connect;
+use crate::common::turn_for_heavy_load;
 
 const MEMORY_MIB: u64 = 256;
 const EVICTION: &str = "connections that hold it are closed";
@@ -99,6 +100,7 @@ fn begin_watch(site: &Site, protocol: usize, key: &str) -> AwaitValue {
 
 #[test]
 fn one_large_put_reaches_all_watchers_beside_stalled_ones() {
+    let _turn = turn_for_heavy_load();
     let (site, value) = (small_node(&[]), &large_text(0));
     site.cluster.client().put("first", "").unwrap();
     let watchers = Vec::from_iter((0..250).map(|protocol| begin_watch(&site, protocol, "k")));
@@ -136,6 +138,7 @@ fn stalled_watchers_neither_block_others_nor_end_while_the_node_has_spare_memory
 
 #[test]
 fn stalled_watchers_give_way_to_those_that_read_once_the_spare_memory_is_used_up() {
+    let _turn = turn_for_heavy_load();
     let site = small_node(&["--data-mib", "200"]);
     read_behind_stalled_watchers(&site, 85, 0..4);
     site.cluster.await_log(1, EVICTION, 1);
@@ -146,6 +149,7 @@ fn stalled_watchers_give_way_to_those_that_read_once_the_spare_memory_is_used_up
 
 #[test]
 fn stalled_watchers_return_the_borrowed_memory_when_the_data_need_it() {
+    let _turn = turn_for_heavy_load();
     let site = small_node(&["--data-mib", "200"]);
     let _stalled = read_behind_stalled_watchers(&site, 28, 3..4);
     let mut client = site.cluster.client();
@@ -170,6 +174,7 @@ fn a_small_node_offers_the_full_window_to_each_of_many_new_connections() {
 
 #[test]
 fn all_of_many_large_writes_succeed_within_the_memory() {
+    let _turn = turn_for_heavy_load();
     let (site, value) = (small_node(&[]), large_text(0));
     let (own, http) = (site.cluster.address(1), site.http(1));
     let set = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${}\r\n{value}\r\n", value.len());
@@ -184,6 +189,7 @@ fn all_of_many_large_writes_succeed_within_the_memory() {
 
 #[test]
 fn all_of_many_large_reads_get_their_values_within_the_memory() {
+    let _turn = turn_for_heavy_load();
     let site = small_node(&[]);
     let (own, http) = (site.cluster.address(1), site.http(1));
     let values = Vec::from_iter((0..37).map(large_text));
@@ -211,6 +217,7 @@ fn all_of_many_large_reads_get_their_values_within_the_memory() {
 
 #[test]
 fn the_largest_requests_complete_beside_each_other_and_beside_abandoned_ones() {
+    let _turn = turn_for_heavy_load();
     let site = small_node(&[]);
     let (own, http) = (site.cluster.address(1), site.http(1));
     let line = format!("PUT k \"{}\"\n", "\\x01".repeat(VALUE_BYTES_MAX));
@@ -225,6 +232,7 @@ fn the_largest_requests_complete_beside_each_other_and_beside_abandoned_ones() {
 
 #[test]
 fn open_transactions_of_redis_do_not_block_each_other() {
+    let _turn = turn_for_heavy_load();
     let site = small_node(&[]);
     let own = site.cluster.address(1);
     let set = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$50000\r\n{}\r\n", "v".repeat(50_000));
