@@ -25,7 +25,9 @@ impl World {
         for at in 0..self.plan.nodes {
             if self.alarm_of(at) == Some((term, false))
                 && self.has_seat(at, members)
-                && self.network.paths.is_clear(leader, at)
+                && self.is_path_clear(leader, at)
+                && !self.shares_id(leader)
+                && !self.shares_id(at)
             {
                 self.availability.lacks_alarm_since.insert(at, earlier.get(&at).copied().unwrap_or(self.now));
             }

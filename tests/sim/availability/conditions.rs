@@ -106,7 +106,12 @@ impl World {
         self.availability.conditions[at].short_until > self.now
             || node.is_wrong
             || (may_need_repair && self.nodes[at].replica().is_some_and(|replica| !replica.is_intact()))
-            || self.second_process_of() == Some(slot_of(node.id))
+            || self.shares_id(at)
+    }
+
+    /// Whether another process runs under the node's id. The peers then end their links to both processes again and again.
+    pub(super) fn shares_id(&self, at: usize) -> bool {
+        self.second_process_of() == Some(slot_of(self.nodes[at].id))
     }
 
     /// Whether the node has made the committed log durable up to `index`.
