@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use raftkv_api::Error;
-use raftkv_api::quoting::{bad_arguments, take_word};
+use raftkv_api::quoting::{bad_arguments, is_graphic_ascii, take_word};
 use raftkv_base::parse_time;
 
 use super::commands::parse_line;
@@ -149,14 +149,15 @@ pub(super) fn may_store_option(key: &[u8], value: &[u8]) -> bool {
     }
     // Without a comment, a phrase stands at one end of the value. Only an argument in quotes makes it longer.
     let words = value.split(|byte| *byte == b' ').map(without_semicolons).filter(|word| !word.is_empty());
-    let mut ends = [key].into_iter().chain(words.clone().take(1)).chain(words.rev().take(TRAILING_WORDS_MAX));
-    ends.any(|word| matches!(word, [.., b'"' | b'\'']) || word.split(|byte| *byte == b'=').any(begins_phrase))
+    let is_suspect =
+        |word: &[u8]| matches!(word, [.., b'"' | b'\'']) || word.split(|byte| *byte == b'=').any(begins_phrase);
+    is_suspect(key)
+        || words.clone().next().is_some_and(is_suspect)
+        || words.rev().take(TRAILING_WORDS_MAX).any(is_suspect)
 }
 
 fn is_plain_word(text: &[u8]) -> bool {
-    // Without an early exit, the compiler checks many bytes at once.
-    let highest = text.iter().fold(0, |highest, byte| byte.wrapping_sub(b'!').max(highest));
-    highest <= b'~' - b'!' && !text.starts_with(b"-")
+    is_graphic_ascii(text) && !text.starts_with(b"-")
 }
 
 fn without_semicolons(mut word: &[u8]) -> &[u8] {

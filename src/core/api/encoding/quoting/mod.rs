@@ -16,13 +16,14 @@ mod visible;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use visible::is_seen_whole;
-pub use visible::{Purpose, characters, is_printable_ascii};
+pub use visible::{Purpose, characters, is_graphic_ascii, is_printable_ascii};
 
 use crate::{Error, ErrorCode};
 
 /// Writes a key. A key of several words gets quotes, and so does `END`, because `END` closes a listing.
 pub fn write_key(key: &[u8], out: &mut BytesMut) {
-    if is_bare(key, Purpose::Name) && !key.contains(&b' ') && key != b"END" {
+    let is_one_word = is_graphic_ascii(key) || (is_seen_whole(key, Purpose::Name) && !key.contains(&b' '));
+    if is_one_word && !is_ambiguous(key) && key != b"END" {
         out.put_slice(key);
     } else {
         write_quoted(key, Purpose::Name, out);
@@ -48,7 +49,7 @@ pub fn key_text(key: &[u8], quotes: Quotes) -> String {
 
 /// Writes a value.
 pub fn write_value(value: &[u8], out: &mut BytesMut) {
-    if is_bare(value, Purpose::Prose) {
+    if !is_ambiguous(value) && is_seen_whole(value, Purpose::Prose) {
         out.put_slice(value);
     } else {
         write_quoted(value, Purpose::Prose, out);
@@ -68,10 +69,9 @@ pub fn sentence(text: &str) -> String {
     String::from_utf8(out.to_vec()).expect("whole characters were written")
 }
 
-/// Whether the text needs no quotes.
-fn is_bare(text: &[u8], purpose: Purpose) -> bool {
-    let taken_for_something_else = matches!(text, [] | [b' ' | b'"' | b'(', ..] | [.., b' '] | [b'E', b'R', b'R', ..]);
-    !taken_for_something_else && is_seen_whole(text, purpose)
+/// Whether a reader would take the bare text for something else, or lose a space of it.
+fn is_ambiguous(text: &[u8]) -> bool {
+    matches!(text, [] | [b' ' | b'"' | b'(', ..] | [.., b' '] | [b'E', b'R', b'R', ..])
 }
 
 /// Writes invisible characters, and bytes that are not UTF-8, as `\xHH`.

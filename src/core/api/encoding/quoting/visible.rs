@@ -34,8 +34,27 @@ pub fn is_seen_whole(text: &[u8], purpose: Purpose) -> bool {
 
 /// Whether `text` has only spaces and visible ASCII characters, as most keys and values do.
 pub fn is_printable_ascii(text: &[u8]) -> bool {
-    // Without an early exit, the compiler checks many bytes at once.
-    text.iter().fold(0, |highest, byte| byte.wrapping_sub(b' ').max(highest)) <= b'~' - b' '
+    is_ascii_from::<b' '>(text)
+}
+
+/// Like [`is_printable_ascii`], without spaces.
+pub fn is_graphic_ascii(text: &[u8]) -> bool {
+    is_ascii_from::<b'!'>(text)
+}
+
+/// Whether each byte is between `LOWEST` and `~`. Checks eight bytes at once, and lets the last eight overlap the others.
+///
+/// A caller that is optimised for size would make the loop five times slower, so the function is not inlined.
+#[inline(never)]
+fn is_ascii_from<const LOWEST: u8>(text: &[u8]) -> bool {
+    const EACH_BYTE: u64 = u64::from_ne_bytes([1; 8]);
+    // A byte outside the range sets its highest bit in one of the three terms. Only such a byte carries into its neighbour.
+    let outside = |bytes: &[u8; 8]| {
+        let bytes = u64::from_ne_bytes(*bytes);
+        bytes | bytes.wrapping_add(EACH_BYTE) | bytes.wrapping_sub(EACH_BYTE * u64::from(LOWEST))
+    };
+    let Some(last) = text.last_chunk() else { return text.iter().all(|byte| (LOWEST..=b'~').contains(byte)) };
+    text.as_chunks().0.iter().fold(outside(last), |bits, bytes| bits | outside(bytes)) & (EACH_BYTE << 7) == 0
 }
 
 /// Returns each character of `text`, and whether a reader sees it.
@@ -95,6 +114,18 @@ mod tests {
             false => format!("<{:x}>", u32::from(character)),
         };
         characters(text, purpose).map(show).collect()
+    }
+
+    #[test]
+    fn the_checks_for_ascii_find_each_other_byte_at_each_position() {
+        for (length, filler) in (1..=25).flat_map(|length| [(length, b'!'), (length, b'~')]) {
+            for (at, byte) in (0..length).flat_map(|at| (0..=u8::MAX).map(move |byte| (at, byte))) {
+                let mut text = vec![filler; length];
+                text[at] = byte;
+                assert_eq!(is_graphic_ascii(&text), byte.is_ascii_graphic(), "{text:?}");
+                assert_eq!(is_printable_ascii(&text), byte.is_ascii_graphic() || byte == b' ', "{text:?}");
+            }
+        }
     }
 
     #[test]
