@@ -2,6 +2,7 @@
 //!
 //! No message repeats the line. People import the wrong file, and settings hold passwords.
 
+use raftkv_api::quoting::is_printable_ascii;
 use raftkv_api::{Action, Error, ErrorCode, Lifetime, Operation, Request};
 use raftkv_disk::packed_with;
 use raftkv_wire::{Alternative, LineCommand, instead_of};
@@ -59,9 +60,10 @@ pub fn check_encoding(line: &[u8]) -> Result<(), Error> {
 
 /// Reads a `PUT`, which may have a `TTL` before it. `None`: the line is empty.
 pub fn read_put(line: &[u8]) -> Result<Option<KeyWrite>, Error> {
-    check_encoding(line)?;
-    if line.contains(&b'\r') && raftkv_wire::check_returns(line).is_err() {
-        return Err(wrong(CR_ALONE));
+    // Most lines need only this one scan.
+    if !is_printable_ascii(line) {
+        check_encoding(line)?;
+        raftkv_wire::check_returns(line).map_err(|_| wrong(CR_ALONE))?;
     }
     let masked = |error: &Error| Error::new(error.code, masked_message(line, LineContext::Alone, error));
     match raftkv_wire::parse_line(line) {

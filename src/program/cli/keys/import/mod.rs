@@ -42,7 +42,7 @@ use raftkv_client::{Client, Error};
 use serde_json::json;
 
 use self::reader::Rules;
-use self::records::{InputPosition, Next, Put, RECORD_BYTES_MAX, Records};
+use self::records::{InputPosition, Next, Pass, Put, RECORD_BYTES_MAX, Records};
 use self::write::KeyWrite;
 use super::batched_writes::BatchedWrites;
 use crate::arguments::client::TransferArgs;
@@ -236,12 +236,12 @@ impl Import<'_> {
         if found.is_file() {
             let start = file.stream_position()?;
             size = found.len().saturating_sub(start);
-            self.check(Records::new(file.try_clone()?, rules.clone())?, size)?;
+            self.check(Records::new(file.try_clone()?, rules.clone(), Pass::Check)?, size)?;
             file.seek(SeekFrom::Start(start))?;
         }
         // On a terminal, a bar would overwrite the line that the user types.
         let progress = (!file.is_terminal()).then(|| Progress::new("import"));
-        self.store(Records::new(file, rules.clone())?, size, progress)
+        self.store(Records::new(file, rules.clone(), Pass::Store)?, size, progress)
     }
 
     /// Reads all lines, and writes nothing.

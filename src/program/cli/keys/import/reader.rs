@@ -1,7 +1,7 @@
 //! Walks through the text of an import, and turns its commands, objects and arrays into writes. Runs on the thread of
 //! `records`.
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use raftkv_api::{Error, Request};
 use raftkv_wire::Quotes;
 
@@ -83,7 +83,7 @@ impl Reader<'_> {
 
     /// Reads the input to its end, or to its first fault.
     pub fn read(mut self) -> Result<(), ImportError> {
-        while let Some(line) = self.input.next_part()? {
+        while let Some(mut line) = self.input.next_part()? {
             self.export_position = self.export_position.after(&line, self.input.ending());
             if self.export_position == ExportPosition::AtCut {
                 break;
@@ -91,7 +91,8 @@ impl Reader<'_> {
             if self.input.line() <= self.rules.skip {
                 self.shape.add_skipped(&line);
             } else {
-                self.read_line(line.slice_ref(raftkv_wire::without_mark(&line)))?;
+                line.advance(line.len() - raftkv_wire::without_mark(&line).len());
+                self.read_line(line)?;
             }
         }
         if self.export_position != ExportPosition::Outside {

@@ -49,6 +49,14 @@ pub enum Next {
     End,
 }
 
+/// Why an import reads its input.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Pass {
+    /// Only a write that may be cut leaves the reading thread. That thread frees the others faster than another thread would.
+    Check,
+    Store,
+}
+
 /// The writes of an input, in their order.
 pub struct Records {
     batches: Receiver<Batch>,
@@ -67,12 +75,12 @@ struct Batch {
 }
 
 impl Records {
-    pub fn new(input: File, rules: Rules) -> io::Result<Records> {
+    pub fn new(input: File, rules: Rules, pass: Pass) -> io::Result<Records> {
         let shape = if input.is_terminal() { TextShape::typed() } else { TextShape::default() };
         let lines = Lines::in_parts(RECORD_BYTES_MAX, TypedLines::new(input, Discard::UntilEnd))?;
         let (to_import, batches) = bounded(BATCHES_MAX);
         let read_ahead = move || {
-            let mut input = Input { lines, to_import, puts: Vec::new(), bytes: 0, invisible: None };
+            let mut input = Input { lines, pass, to_import, puts: Vec::new(), bytes: 0, invisible: None };
             let end = Reader::new(&mut input, rules, shape).read().map_err(|stop| input.with_invisible(stop));
             // The import may have ended already.
             let _ = input.send(Some(end));
@@ -107,9 +115,10 @@ impl Records {
 /// The reading thread's side: lines come in, and writes go out.
 pub struct Input {
     lines: Lines,
+    pass: Pass,
     to_import: Sender<Batch>,
     puts: Vec<Put>,
-    /// The size of `puts`.
+    /// The size of the writes since the last batch.
     bytes: usize,
     /// Of the last line that had such a character.
     invisible: Option<Invisible>,
@@ -175,12 +184,14 @@ impl Input {
             invisible.warn_once();
         }
         self.bytes += put.write.cost_bytes();
-        self.puts.push(put);
+        if self.pass == Pass::Store || put.may_be_cut {
+            self.puts.push(put);
+        }
         if self.bytes >= BATCH_BYTES { self.send(None) } else { Ok(()) }
     }
 
     fn send(&mut self, end: Option<Result<(), ImportError>>) -> Result<(), ImportError> {
-        if self.puts.is_empty() && end.is_none() {
+        if self.bytes == 0 && end.is_none() {
             return Ok(());
         }
         self.bytes = 0;

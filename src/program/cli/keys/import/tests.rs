@@ -27,7 +27,7 @@ fn puts(input: &[u8], rules: Rules) -> Result<Vec<Put>, String> {
     let mut file = tempfile::tempfile().unwrap();
     file.write_all(input).unwrap();
     file.rewind().unwrap();
-    let (mut records, mut puts) = (Records::new(file, rules).unwrap(), Vec::new());
+    let (mut records, mut puts) = (Records::new(file, rules, Pass::Store).unwrap(), Vec::new());
     loop {
         match records.next(INTERRUPT_CHECK) {
             Ok(Next::Put(put)) => puts.push(put),
