@@ -31,6 +31,8 @@ pub struct BackupFile {
     pub etcd: Option<FromEtcd>,
     /// The moment that was built from a continuous backup.
     pub position: Option<ReplayPosition>,
+    /// A second handle, if the image is a regular file without encryption. It shares its position with `image`.
+    pub plain_file: Option<File>,
 }
 
 /// The facts about a snapshot of etcd that its image does not state.
@@ -62,7 +64,7 @@ impl BackupFile {
             convert_file(stream, regular, temporary_folder, observer).map_err(refuse)?;
         let image = ImageReader::open(Box::new(source) as Box<dyn Read + Send>).map_err(refuse)?;
         let etcd = (!is_original).then_some(FromEtcd { leases, warnings });
-        Ok(BackupFile { name, bytes, image, etcd, position: None })
+        Ok(BackupFile { name, bytes, image, etcd, position: None, plain_file: None })
     }
 
     /// Like [`BackupFile::open`], but refuses a snapshot of etcd.
@@ -70,19 +72,26 @@ impl BackupFile {
         let BackupInput { name, beginning, rest, regular } = input;
         let is_plain = ImageHead::has_magic(&beginning);
         let mut stream = decrypt(Cursor::new(beginning).chain(rest), &name, keyring)?;
-        let bytes = regular.map(|(_, bytes)| bytes);
+        let (file, bytes) = regular.unzip();
         if is_plain && bytes.is_none_or(has_hash) {
             stream = Box::new(HashChecked::new(stream));
         }
         let image = ImageReader::open(stream).map_err(|error| ReadError::in_file(&name, error))?;
-        Ok(BackupFile { name, bytes: bytes.unwrap_or(0), image, etcd: None, position: None })
+        Ok(BackupFile {
+            name,
+            bytes: bytes.unwrap_or(0),
+            image,
+            etcd: None,
+            position: None,
+            plain_file: file.filter(|_| is_plain),
+        })
     }
 
     /// The backup of a state that [`state_at`](crate::continuous::state_at) has built.
     pub fn from_state(name: String, store: &Store, position: ReplayPosition) -> Result<BackupFile, ReadError> {
         let source: Box<dyn Read + Send> = Box::new(position.image_of(store));
         let image = ImageReader::open(source).map_err(|error| ReadError::in_file(&name, error))?;
-        Ok(BackupFile { name, bytes: 0, image, etcd: None, position: Some(position) })
+        Ok(BackupFile { name, bytes: 0, image, etcd: None, position: Some(position), plain_file: None })
     }
 
     /// Checks every byte, and writes the backup in etcd's format.

@@ -68,7 +68,9 @@ pub use disk::real::{RealDisk, is_same_file, sync_directory};
 pub use disk::{Disk, DiskFile, is_full, may_lose_names, may_write_again};
 pub use error::{Damage, OpenError, WalError};
 pub use raftkv_base::Space;
-pub use snapshot::image::{ImageChunks, ImageError, ImageHead, ImageKind, packed_with, records_of_chunk};
+pub use snapshot::image::{
+    ImageChunks, ImageError, ImageHead, ImageKind, auxiliary_of_image, packed_with, records_of_chunk,
+};
 pub use snapshot::load_budget::LoadBudget;
 pub use snapshot::{
     ChunkContent, ChunkMaker, ChunkSink, ExaminedHistory, ExaminedSnapshot, HISTORY_FILE_BYTES, HistoryFile, Incoming,

@@ -91,6 +91,17 @@ fn the_largest_value_can_have_a_ttl() {
 }
 
 #[test]
+fn the_export_of_a_large_backup_keeps_each_ttl_and_needs_no_temporary_file() {
+    let site = Site::prepare(1).start(&[]);
+    let mut client = site.cluster.client();
+    (0..34).for_each(|number| _ = client.put(format!("large{number}"), vec![b'v'; 1_000_000]).unwrap());
+    site.succeed("raftkv put --ttl 1h code 1234; raftkv put --ttl 1h token 5678; raftkv backup ./saved");
+    let with_ttl = |export: &str| site.succeed(&format!("{export} | grep ^TTL | cut -d ' ' -f 3-"));
+    assert_eq!(with_ttl("TMPDIR=/absent raftkv export --from saved"), "PUT code 1234\nPUT token 5678\n");
+    assert_eq!(with_ttl("cat saved | raftkv export --from -"), "PUT code 1234\nPUT token 5678\n");
+}
+
+#[test]
 fn the_export_of_a_backup_counts_its_age_and_keeps_the_line_of_an_expired_key() {
     let site = Site::prepare(1).start(&[]);
     site.succeed("raftkv put --ttl 4s code 1234; raftkv backup ./saved");

@@ -140,7 +140,7 @@ fn restore(args: &RestoreArgs, interrupt: &Interrupt) -> Result<NewCluster, Refu
     let directory = NewDirectory::create(&args.data_dir).map_err(|error| refused(error.to_string()))?;
     let interrupted = || refused("interrupted; nothing was restored".to_string());
     let opened = as_root(|| open_for(args.users.purpose(), &args.file, args.to, &args.keys, &args.data_dir));
-    let BackupFile { name: file, bytes, image, etcd, position } =
+    let BackupFile { name: file, bytes, image, etcd, position, .. } =
         opened.map_err(|refusal| if interrupt.is_set() { interrupted() } else { refusal })?;
     let name = args.cluster.clone().unwrap_or_else(|| image.head().cluster_name.clone());
     check_cluster_name(&name).map_err(refused)?;

@@ -186,6 +186,11 @@ pub(in super::super) fn payload_bytes(header: &[u8]) -> Result<usize, Unreadable
     Ok(length)
 }
 
+/// Whether a chunk says that it has records. The chunk is not checked yet.
+pub(super) fn announces_records(header: &[u8]) -> bool {
+    be_u32(header, 0) == ChunkKind::Records as u32
+}
+
 /// Checks a whole chunk, which has `length` bytes of payload, and returns its kind.
 fn check_chunk(chunk: &[u8], length: usize, number: u32) -> Result<ChunkKind, Unreadable> {
     let (written, rest) = chunk.split_at(CHUNK_HEADER_BYTES + length);

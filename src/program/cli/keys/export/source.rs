@@ -7,11 +7,13 @@
 //! | an image of all keys | a prefix at such a node, if the cluster refuses the pages | |
 //! | a backup | `--from` | |
 //!
-//! A backup and an image of 0.3.5 state the TTLs after their last value, so their keys wait in a [`Spool`]. All other keys go to
-//! the sink as they arrive. Only the expiring keys stay in memory.
+//! A backup and an image of 0.3.5 state the TTLs after their last value. A plain file lets the export read these TTLs first. In the
+//! other cases, the keys wait in a [`Spool`]. All other keys go to the sink as they arrive. Only the expiring keys stay in memory.
 
 use std::collections::HashMap;
+use std::fs::File;
 use std::io;
+use std::os::unix::fs::FileExt;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
@@ -22,7 +24,7 @@ use raftkv_base::limits::{TTL_MAX, TTL_MIN};
 use raftkv_base::{LeaseId, Revision};
 use raftkv_client::{Client, Error, Image};
 use raftkv_clock::unix_ms;
-use raftkv_disk::{ChunkContent, records_of_chunk};
+use raftkv_disk::{ChunkContent, auxiliary_of_image, records_of_chunk};
 use raftkv_kv::{BackupItem, BadRecord, KeyExpiry};
 
 use super::spool::Spool;
@@ -119,7 +121,9 @@ pub fn export_backup(
     progress: Option<Progress>,
     sink: &mut impl KeySink,
 ) -> Result<Revision, SourceError> {
-    KeyReader::new(prefix, progress, sink).spooled().read_backup(backup)
+    let mut reader = KeyReader::new(prefix, progress, sink);
+    let knows_lifetimes = backup.plain_file.as_ref().is_some_and(|file| reader.read_lifetimes_ahead(file));
+    if knows_lifetimes { reader } else { reader.spooled() }.read_backup(backup)
 }
 
 /// All times are in cluster time.
@@ -215,6 +219,13 @@ impl<'a, S: KeySink> KeyReader<'a, S> {
         let revision = image.revision();
         drop(image);
         self.finish(revision).map(Some)
+    }
+
+    /// Returns whether it has succeeded. Otherwise, the reading of the whole backup names the damage.
+    fn read_lifetimes_ahead(&mut self, file: &File) -> bool {
+        auxiliary_of_image(|buffer, offset| file.read_exact_at(buffer, offset)).is_some_and(|chunks| {
+            chunks.iter().all(|items| items.try_for_each(|item| self.add_part(ImagePart::Item(item))).is_ok())
+        })
     }
 
     fn read_backup(mut self, BackupFile { name, bytes, mut image, .. }: BackupFile) -> Result<Revision, SourceError> {

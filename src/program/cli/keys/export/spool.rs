@@ -7,7 +7,7 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 
-use bytes::{Buf, BufMut};
+use bytes::Buf;
 
 use crate::backup::file::Refusal;
 
@@ -33,8 +33,8 @@ enum SpooledBlock {
 impl Spool {
     pub fn add(&mut self, key: &[u8], value: &[u8]) {
         for part in [key, value] {
-            self.open_block.put_u32_ne(part.len() as u32);
-            self.open_block.put_slice(part);
+            self.open_block.extend_from_slice(&(part.len() as u32).to_ne_bytes());
+            self.open_block.extend_from_slice(part);
         }
     }
 
@@ -43,7 +43,8 @@ impl Spool {
         let bytes = self.open_block.len();
         self.bytes += bytes as u64;
         if self.bytes <= MEMORY_BYTES_MAX {
-            self.blocks.push_back(SpooledBlock::InMemory(self.open_block.clone()));
+            let block = std::mem::replace(&mut self.open_block, Vec::with_capacity(bytes));
+            self.blocks.push_back(SpooledBlock::InMemory(block));
         } else {
             let file = self.file.take().map_or_else(tempfile::tempfile, Ok).map_err(refusal)?;
             self.file.insert(file).write_all_at(&self.open_block, self.file_bytes).map_err(refusal)?;

@@ -5,6 +5,7 @@ use std::io::{self, Read};
 use raftkv_api::RecordParts;
 
 use super::head::{ImageHead, ImageKind};
+use crate::snapshot::format::{AuxiliaryItems, announces_records};
 use crate::snapshot::{
     CHUNK_HEADER_BYTES, ChunkContent, ChunkSequence, Unreadable, chunk_extent, payload_bytes, read_chunk,
 };
@@ -111,6 +112,28 @@ fn failure(at: u64, error: io::Error) -> ImageError {
         }
         _ => ImageError::Io(error),
     }
+}
+
+/// Returns the auxiliary state of an image, which follows its records, without reading those records. `read_at` fills a buffer from
+/// an offset. `None`: the image is damaged or unreadable; [`ImageChunks`] finds the cause.
+pub fn auxiliary_of_image(read_at: impl Fn(&mut [u8], u64) -> io::Result<()>) -> Option<Vec<AuxiliaryItems>> {
+    let (mut at, mut contents) = (BLOCK_BYTES, Vec::new());
+    for number in 0..u32::MAX {
+        let mut header = [0; CHUNK_HEADER_BYTES];
+        read_at(&mut header, at).ok()?;
+        let extent = chunk_extent(payload_bytes(&header).ok()?);
+        if !announces_records(&header) {
+            let mut chunk = vec![0; extent as usize];
+            read_at(&mut chunk, at).ok()?;
+            match records_of_chunk(&chunk, number, |_| ()).ok()? {
+                ChunkContent::Auxiliary(items) => contents.push(items),
+                ChunkContent::End { .. } => return Some(contents),
+                ChunkContent::About(_) | ChunkContent::Records => {}
+            }
+        }
+        at += extent;
+    }
+    None
 }
 
 /// Reads a chunk that has come without an image, and calls `on_record` for each record in it. `number` counts the chunks from

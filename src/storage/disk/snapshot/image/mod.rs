@@ -17,5 +17,5 @@
 mod chunks;
 mod head;
 
-pub use chunks::{ImageChunks, ImageError, records_of_chunk};
+pub use chunks::{ImageChunks, ImageError, auxiliary_of_image, records_of_chunk};
 pub use head::{ImageHead, ImageKind, packed_with};
