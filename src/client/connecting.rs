@@ -5,7 +5,7 @@
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
-use raftkv_api::{Credentials, ErrorCode, Handling, IfNotLeading, Outcome, ReadBy, Reply, Request, Status};
+use raftkv_api::{Credentials, ErrorCode, IfNotLeading, Outcome, ReadBy, Reply, Request, Status};
 use raftkv_base::NodeId;
 
 use super::channel::ask;
@@ -103,8 +103,7 @@ impl Client {
         else {
             return Ok(());
         };
-        if matches!(request.describe().handling, Handling::AboutNode | Handling::ListMembers | Handling::ChangeMembers)
-        {
+        if !request.describe().depends_on_home() {
             return Ok(());
         }
         let identity = match self.exchange(&Request::Login(Box::new(Credentials::token(""))), deadline)? {

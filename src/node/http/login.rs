@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use raftkv_api::access::{AccessMode, Caller, Identity};
 use raftkv_api::{Credentials, Error, ErrorCode, Handling, Outcome, ReplyResult, Request};
-use raftkv_interthread::users::starting::{ask_for_prefixes, depends_on_home};
+use raftkv_interthread::users::starting::ask_for_prefixes;
 use raftkv_interthread::users::{UnmatchedCertificate, check_users_confirmed};
 use raftkv_net::RequestContext;
 
@@ -262,7 +262,7 @@ impl HttpUser {
     /// Makes the request in `handled` wait for the home of the certificate's user, which a starting node may lack.
     pub fn after_prefixes(&mut self, handled: Handled) -> Handled {
         self.awaits_home = matches!(self.user, RequestUser::Anonymous(Some(_)))
-            && matches!(&handled, Ok(HttpStep::Ask(first, _)) if depends_on_home(first));
+            && matches!(&handled, Ok(HttpStep::Ask(first, _)) if first.describe().depends_on_home());
         if !self.awaits_home {
             return handled;
         }

@@ -8,7 +8,7 @@ use raftkv_api::{IfNotLeading, Reply, ReplyResult};
 use raftkv_auth::logins::PasswordJob;
 use raftkv_base::{ClusterId, LogIndex, Members, Moment, NodeId, Step};
 use raftkv_interthread::audit::AuditEvent;
-use raftkv_interthread::events::{KnownMembers, Origin, ToNet};
+use raftkv_interthread::events::{KnownMembers, Origin, RedisMark, ToNet};
 use raftkv_kv::Frozen;
 use raftkv_kv::apply::ApplyError;
 use raftkv_raft::Outputs;
@@ -22,7 +22,7 @@ pub enum Recipient {
     /// A client of this node.
     Client(Origin, IfNotLeading),
     /// Another node that has forwarded a request of its client. `proves_lead`: see [`raftkv_raft::Raft::is_lead_proven_by`].
-    Peer { from: NodeId, id: u64, caller: Caller, proves_lead: bool, is_interleaved: bool, is_from_redis: bool },
+    Peer { from: NodeId, id: u64, caller: Caller, proves_lead: bool, is_interleaved: bool, redis_mark: RedisMark },
     /// One run of a script at this leader, whose effects are the write.
     Script { number: u64, caller: Caller },
 }
@@ -52,12 +52,11 @@ impl Recipient {
         )
     }
 
-    /// See [`Origin::is_from_redis`].
     #[inline]
-    pub(crate) fn is_from_redis(self) -> bool {
+    pub(crate) fn redis_mark(self) -> RedisMark {
         match self {
-            Recipient::Client(Origin { is_from_redis, .. }, _) | Recipient::Peer { is_from_redis, .. } => is_from_redis,
-            Recipient::Script { .. } => true,
+            Recipient::Client(Origin { redis_mark, .. }, _) | Recipient::Peer { redis_mark, .. } => redis_mark,
+            Recipient::Script { .. } => RedisMark::ANY_PREFIX,
         }
     }
 

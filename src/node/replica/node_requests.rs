@@ -8,7 +8,7 @@ use std::time::Duration;
 use raftkv_api::{Error, ErrorCode, MemberRequest, Outcome, Reply};
 use raftkv_base::limits::CHANGE_METADATA_LEVEL;
 use raftkv_base::{Moment, NodeId};
-use raftkv_interthread::events::ToNet;
+use raftkv_interthread::events::{RedisMark, ToNet};
 
 use crate::cluster::ClusterState;
 use crate::context::TurnContext;
@@ -92,7 +92,7 @@ impl NodeRequests {
             caller: recipient.caller(),
             request: question.request(),
             is_interleaved: false,
-            is_from_redis: false,
+            redis_mark: RedisMark::NONE,
         });
     }
 

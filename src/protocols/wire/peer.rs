@@ -43,7 +43,7 @@ pub enum PeerFrame {
         /// The request is a read that the leader answers at its place among the forwarded writes.
         is_interleaved: bool,
         /// The client speaks Redis's protocol.
-        is_from_redis: bool,
+        redis_mark: u16,
     },
     ForwardReply {
         id: u64,
@@ -64,7 +64,7 @@ pub fn encode_peer(frame: &PeerFrame, out: &mut BytesMut) {
     let message = |frame| proto::PeerFrame { frame: Some(frame) };
     match frame {
         PeerFrame::Raft(raft) => put_peer_frame(&message(Frame::Consensus(consensus_to_proto(raft))), out),
-        PeerFrame::Forward { id, term, caller, request, is_interleaved, is_from_redis } => {
+        PeerFrame::Forward { id, term, caller, request, is_interleaved, redis_mark } => {
             let script_client = script_client_to_proto(request);
             let request = Some(convert::request_to_proto(0, request, IfNotLeading::Refuse));
             let forward = proto::Forward {
@@ -74,7 +74,7 @@ pub fn encode_peer(frame: &PeerFrame, out: &mut BytesMut) {
                 caller: caller.0,
                 script_client,
                 is_interleaved: *is_interleaved,
-                is_from_redis: *is_from_redis,
+                redis_mark: (*redis_mark).into(),
             };
             put_peer_frame(&message(Frame::Forward(forward)), out);
         }
@@ -129,7 +129,7 @@ pub fn decode_peer(frame: Bytes, from: NodeId, to: NodeId, instance: InstanceId)
             let term = Term(convert::counter("term", message.term)?);
             Ok(PeerFrame::Raft(Message { from, to, instance, term, body: body_from_proto(message.body)? }))
         }
-        Frame::Forward(proto::Forward { id, term, request, caller, script_client, is_interleaved, is_from_redis }) => {
+        Frame::Forward(proto::Forward { id, term, request, caller, script_client, is_interleaved, redis_mark }) => {
             let request = request.ok_or_else(|| BadFrame::new("a forwarded request that is empty"))?;
             let request = client::typed_request(request).and_then(client::checked);
             let mut request = request.map_err(|error| BadFrame::new(format!("a forwarded request: {error}")))?;
@@ -142,7 +142,7 @@ pub fn decode_peer(frame: Bytes, from: NodeId, to: NodeId, instance: InstanceId)
                 caller: Caller(caller),
                 request,
                 is_interleaved,
-                is_from_redis,
+                redis_mark: redis_mark.try_into().map_err(|_| BadFrame::new("a mark of Redis above 16 bits"))?,
             })
         }
         Frame::ForwardReply(proto::ForwardReply { id, reply }) => {
@@ -514,7 +514,7 @@ mod tests {
                 caller: Caller(1),
                 request: Request::Status,
                 is_interleaved: false,
-                is_from_redis: false,
+                redis_mark: 0,
             },
         ] {
             assert!(decoded(encoded(&frame)).is_err(), "{frame:?}");
@@ -575,7 +575,7 @@ mod tests {
                 caller: Caller(1),
                 request,
                 is_interleaved: false,
-                is_from_redis: false,
+                redis_mark: 0,
             };
             assert_eq!(decoded(encoded(&frame)).unwrap(), frame);
         }
@@ -590,7 +590,7 @@ mod tests {
             caller: Caller(1),
             request,
             is_interleaved: false,
-            is_from_redis: false,
+            redis_mark: 0,
         }))
         .unwrap_err()
         .to_string();

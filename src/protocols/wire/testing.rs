@@ -79,7 +79,7 @@ pub fn peer_frame(random: &mut Random) -> PeerFrame {
             term: Term(number(random)),
             request: request(random),
             is_interleaved: random.below(2) == 0,
-            is_from_redis: random.below(2) == 0,
+            redis_mark: random.next() as u16,
         },
         4 => {
             let [peers, inherited] =

@@ -119,6 +119,32 @@ fn a_node_that_can_not_learn_the_prefix_runs_no_command_of_redis() {
 }
 
 #[test]
+fn a_running_node_that_lags_reaches_no_key_outside_the_new_prefix() {
+    let mut site = Site::prepare(3).start(&["--election-timeout-min-ms", "3000", "--election-timeout-max-ms", "4000"]);
+    site.succeed("raftkv put k outside; raftkv put redis/k inside");
+    let leader = site.cluster.leader();
+    let follower = leader % 3 + 1;
+    let commands = ["GET k", "MGET k k", "SET k new", "INCR n", "EVAL return(redis.call('GET',KEYS[1])) 1 k"];
+    let mut connections = commands.map(|_| Redis::to(&site.cluster.address(follower)));
+    connections.iter_mut().for_each(|redis| redis.expect("EXISTS k", ":1"));
+
+    site.cluster.signal(follower, Signal::STOP);
+    site.succeed(&format!("raftkv redis prefix redis/ --server {} --timeout-ms 60000", site.cluster.address(leader)));
+    connections.iter_mut().zip(commands).for_each(|(redis, command)| redis.send(command).unwrap());
+    site.cluster.signal(follower, Signal::CONT);
+
+    // An error and a closed connection are right too.
+    let answers = Vec::from_iter(connections.iter_mut().filter_map(|redis| Some(redis.receive().ok()?.flat())));
+    assert!(!answers.concat().contains("outside"), "{answers:?}");
+    eventually("the follower has the prefix", || {
+        let mut redis = Redis::to(&site.cluster.address(follower));
+        redis.send("SET later v").is_ok() && redis.receive().is_ok_and(|answer| answer.flat() == "+OK")
+    });
+    assert_eq!(site.succeed("raftkv get k; raftkv get redis/later"), "outside\nv\n");
+    site.expect("raftkv get n", 1, "");
+}
+
+#[test]
 fn a_starting_node_holds_the_requests_of_a_certificate_until_it_knows_the_home() {
     let mut site = Site::prepare(3).secured().start(&[]);
     site.succeed("raftkv certs add-user certs ada");

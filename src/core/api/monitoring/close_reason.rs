@@ -47,5 +47,6 @@ reasons! {
     Unauthenticated = "the other side has no valid certificate";
     /// The node has missed messages, or the user has lost its right to them.
     MessagesLost = "the subscriber would miss messages";
+    PrefixChanged = "the prefix for Redis has changed while requests were open";
     Dismissed = "this node is removed, or has no leader";
 }

@@ -2007,9 +2007,9 @@ pub struct Forward {
     /// Only for a read, from feature level 21 on. The leader answers it at its place among the forwarded writes.
     #[prost(bool, tag = "6")]
     pub is_interleaved: bool,
-    /// The client speaks Redis's protocol.
-    #[prost(bool, tag = "7")]
-    pub is_from_redis: bool,
+    /// 0: the client does not speak Redis's protocol. 1: it does. A larger number is also a checksum of the prefix in the request's keys.
+    #[prost(uint32, tag = "7")]
+    pub redis_mark: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ScriptClient {

@@ -212,6 +212,11 @@ fn handling_of(demands: &RoutineBounds) -> Handling {
 }
 
 impl<'a> Description<'a> {
+    /// The other requests name no key. Operators need them most at a node that can't catch up, and so lacks the homes.
+    pub fn depends_on_home(self) -> bool {
+        !matches!(self.handling, Handling::AboutNode | Handling::ListMembers | Handling::ChangeMembers)
+    }
+
     #[inline]
     pub fn is_write(self) -> bool {
         match self.handling {

@@ -1,6 +1,7 @@
 //! The events into the net thread and out of it. The embedded cluster uses the same events without sockets.
 
 mod origin;
+mod redis_mark;
 mod reply_cost;
 
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use raftkv_raft::Message;
 pub use self::origin::{
     CLEAN_UP_PART, ConnectionId, InFlightId, LoopId, Origin, ReplyAddress, RequestHandle, Requester,
 };
+pub use self::redis_mark::RedisMark;
 pub use self::reply_cost::{reply_cost_bytes, result_cost_bytes};
 pub use crate::charge::{Charge, RequestClass};
 use crate::subscribers::Notification;
@@ -93,8 +95,7 @@ pub enum ToNet {
         request: Request,
         /// See [`Origin::is_interleaved`].
         is_interleaved: bool,
-        /// See [`Origin::is_from_redis`].
-        is_from_redis: bool,
+        redis_mark: RedisMark,
     },
     ForwardReply {
         to: NodeId,
@@ -160,8 +161,7 @@ pub enum FromNet {
         request: Request,
         /// See [`Origin::is_interleaved`].
         is_interleaved: bool,
-        /// See [`Origin::is_from_redis`].
-        is_from_redis: bool,
+        redis_mark: RedisMark,
     },
     ForwardReply {
         from: NodeId,

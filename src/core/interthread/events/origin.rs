@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use raftkv_api::access::Caller;
 
+use super::RedisMark;
 use crate::charge::Charge;
 
 /// Identifies one connection within its event loop. Each use of a slot has a new generation, so that a reply to a closed
@@ -80,7 +81,7 @@ pub struct Origin {
     pub address: ReplyAddress,
     pub sequence: u64,
     /// The number of the client's requests that the net thread has joined into this one, or 1.
-    pub requests: u32,
+    pub requests: u16,
     /// For an ordered connection: the number that the node's limit on open requests has counted for them. The reply gives it back.
     pub admitted: u16,
     pub requester: Requester,
@@ -88,8 +89,8 @@ pub struct Origin {
     pub charge: Charge,
     /// The request is a read between writes of its connection, and the later writes don't wait for its reply. It travels like a write.
     pub is_interleaved: bool,
-    /// The client speaks Redis's protocol, so a flush of Redis may delete the keys that the request writes.
-    pub is_from_redis: bool,
+    /// A flush of Redis may delete the keys that a client of Redis writes.
+    pub redis_mark: RedisMark,
 }
 
 /// A request's slot in its loop's table of requests in flight, which detects slow requests. The lowest bit says whether
@@ -166,7 +167,7 @@ impl Origin {
             in_flight: InFlightId::NONE,
             charge: Charge::NONE,
             is_interleaved: false,
-            is_from_redis: false,
+            redis_mark: RedisMark::NONE,
         }
     }
 

@@ -9,12 +9,10 @@
 //!
 //! A login with a secret needs none of this, because it waits like a read.
 //!
-//! The rule does not cover a node that has caught up once, and then lags. That node adds the old prefixes until it has applied a change.
+//! [`RedisMark`](crate::events::RedisMark) has the rules for a node that has caught up once, and then lags.
 
 use raftkv_api::access::{AccessMode, AccessQuery, AccessReport};
-use raftkv_api::{
-    Credentials, Error, ErrorCode, Handling, Instruction, InstructionResult, Outcome, ReplyResult, Request,
-};
+use raftkv_api::{Credentials, Error, ErrorCode, Instruction, InstructionResult, Outcome, ReplyResult, Request};
 
 use crate::SharedState;
 
@@ -22,11 +20,6 @@ use crate::SharedState;
 #[inline]
 pub fn may_lack_home(shared: &SharedState) -> bool {
     !shared.served.has_caught_up() && shared.served.access_mode() != AccessMode::On
-}
-
-/// The other requests name no key. Operators need them most at a node that can't catch up.
-pub fn depends_on_home(request: &Request) -> bool {
-    !matches!(request.describe().handling, Handling::AboutNode | Handling::ListMembers | Handling::ChangeMembers)
 }
 
 /// An empty login returns a connection to its certificate's user, and the answer names that user's home.

@@ -120,7 +120,7 @@ impl InFlightRequests {
         let requests = match request.describe().subject {
             Subject::WriteGroup(group) => group.len() as u32,
             Subject::Operations(operations) => operations.len() as u32,
-            _ => origin.requests,
+            _ => origin.requests.into(),
         };
         let cost = origin.charge.regular;
         let entry = InFlightRequest {

@@ -92,7 +92,7 @@ impl RequestMeter {
         queued_at: Moment,
         now: Instant,
     ) -> Moment {
-        let delivered_at = self.stages.on_delivery(now, origin.requests);
+        let delivered_at = self.stages.on_delivery(now, origin.requests.into());
         if let Some(connection) = connection {
             let is_traced = connection.ordered().is_some_and(|client| client.trace.is_some());
             let is_from_page = connection.multiplexed().is_some_and(|client| client.is_from_page);

@@ -134,12 +134,12 @@ impl OrderedPort {
     ) -> Result<RemainingWork, Interruption> {
         let acceptance = Acceptance::from_connection(connection);
         let ConnectionRole::Ordered(client) = &mut connection.role else { return Ok(RemainingWork::Nothing) };
-        dispatcher.refresh_user(client, || connection.transport.certificate_name());
+        dispatcher.refresh_user(client, || connection.transport.certificate_name()).map_err(Interruption::Close)?;
         if acceptance == Acceptance::Accepted && client.pipeline.may_have_simple_gets() {
             self.reply_to_simple_gets(client, dispatcher, budget, now);
         }
         // An error must wait until `submit` has emptied `pending`, because the next connection reuses that list.
-        let other_side = self.run_pipeline(client, dispatcher, budget);
+        let mut other_side = self.run_pipeline(client, dispatcher, budget);
         if acceptance != Acceptance::Accepted {
             self.accept_or_refuse(connection, dispatcher)?;
         }
@@ -148,9 +148,10 @@ impl OrderedPort {
         let ConnectionRole::Ordered(client) = &mut connection.role else { return Ok(remaining) };
         if let Some(first) = self.pending.first() {
             // Consensus may have changed the users during the decoding.
-            dispatcher.refresh_user(client, || connection.transport.certificate_name());
-            // Most writes come in write groups, so this quick test spares them the attempt to read.
-            if !matches!(first.request, Request::WriteGroup(_)) {
+            if let Err(reason) = dispatcher.refresh_user(client, || connection.transport.certificate_name()) {
+                other_side = Err(reason);
+            } else if !matches!(first.request, Request::WriteGroup(_)) {
+                // Most writes come in write groups, so the quick test above spares them the attempt to read.
                 remaining = self.reply_to_pending_reads(client, &mut connection.unread, dispatcher, budget, now);
             }
         }

@@ -107,10 +107,10 @@ impl OrderedClient {
     pub(super) fn origin_of(&self, pending: &PendingRequest) -> Origin {
         let &PendingRequest { sequence, requests, admitted, is_interleaved, .. } = pending;
         Origin {
-            requests,
+            requests: requests.try_into().expect("a write group and a pipeline of scripts are short"),
             admitted,
             is_interleaved,
-            is_from_redis: matches!(self.pipeline.protocol, ConnectionProtocol::Redis(_)),
+            redis_mark: self.pipeline.redis_mark(),
             requester: self.requester(),
             ..Origin::new(self.address(), sequence)
         }

@@ -15,7 +15,7 @@
 //! | is a short read with a slot in the request queue | the short reads at the front of `pending` | go into their slots |
 
 use raftkv_api::access::Caller;
-use raftkv_api::{Reply, Request};
+use raftkv_api::{CloseReason, Reply, Request};
 use raftkv_base::{Moment, Revision};
 use raftkv_interthread::events::{FromNet, reply_cost_bytes};
 use raftkv_interthread::reads::Unconfirmed;
@@ -25,13 +25,20 @@ use crate::{Admission, MemoryPressure, OrderedClient, PendingRequest, RepliedGet
 
 impl Dispatcher {
     /// Updates the connection's user if the cluster's users have changed. If the connection's certificate now names a
-    /// different user, reports that login to consensus.
+    /// different user, reports that login to consensus. After an error, close the connection.
     #[inline(always)]
-    pub fn refresh_user(&mut self, client: &mut OrderedClient, certificate_name: impl FnOnce() -> Option<String>) {
-        let must_refresh = client.pipeline.must_refresh_user(&self.shared);
-        if must_refresh && client.pipeline.refresh_user(&self.shared, certificate_name()) {
+    pub fn refresh_user(
+        &mut self,
+        client: &mut OrderedClient,
+        certificate_name: impl FnOnce() -> Option<String>,
+    ) -> Result<(), CloseReason> {
+        if !client.pipeline.must_refresh_user(&self.shared) {
+            return Ok(());
+        }
+        if client.pipeline.refresh_user(&self.shared, certificate_name()) {
             self.outgoing.push(FromNet::Certified(client.requester()));
         }
+        client.pipeline.follow_redis_prefix()
     }
 
     /// The limit against which a connection's pipeline counts its requests.

@@ -131,7 +131,7 @@ impl PendingCalls {
     /// sent yet, so its reply is new enough for both calls.
     pub fn add_get(&mut self, get: Request, call: CallAddress, charge: Charge, outgoing: &mut OutgoingQueue) {
         match &mut self.get {
-            Some(open) if open.request == get => open.add_call(call, charge),
+            Some(open) if open.request == get && open.calls.len() < u16::MAX.into() => open.add_call(call, charge),
             _ => {
                 self.issue_get(outgoing);
                 self.get = Some(JoinableRequest::new(get, call, charge, outgoing));
@@ -195,7 +195,7 @@ impl PendingCalls {
         charge: Charge,
         outgoing: &mut OutgoingQueue,
     ) -> RequestHandle {
-        let requests = calls.len() as u32;
+        let requests = calls.len().try_into().expect("the calls that share a request are limited");
         let (client, _) = calls[0];
         let handle = self.sent.insert(SentRequest { calls, kind });
         let address = ReplyAddress::Multiplexed(self.loop_id, handle);

@@ -50,7 +50,7 @@ impl Dispatcher {
         recipients: &mut impl Recipients,
     ) {
         // The request stops counting against the limit now, even if its connection has closed.
-        self.count_reply(&reply, origin.requests, origin.admitted.into());
+        self.count_reply(&reply, origin.requests.into(), origin.admitted.into());
         if let Err(error) = &mut reply.result
             && let Some(client) = recipients.ordered(id)
         {
@@ -66,7 +66,7 @@ impl Dispatcher {
         }
         if let Some(client) = recipients.ordered(id) {
             client.on_reply(origin.sequence, reply, &mut self.admission);
-            recipients.on_replied(id, origin.requests);
+            recipients.on_replied(id, origin.requests.into());
         }
     }
 

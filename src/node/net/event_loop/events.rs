@@ -88,12 +88,12 @@ impl Net {
                 let (links, mut io) = peers.with_sockets(table, consensus);
                 links.on_send(&mut io, message);
             }
-            ToNet::Forward { to, id, term, caller, request, is_interleaved, is_from_redis } => {
+            ToNet::Forward { to, id, term, caller, request, is_interleaved, redis_mark } => {
                 let (links, mut io) = peers.with_sockets(table, consensus);
                 links.on_forward(
                     &mut io,
                     to,
-                    ForwardedRequest { id, term, caller, request, is_interleaved, is_from_redis },
+                    ForwardedRequest { id, term, caller, request, is_interleaved, redis_mark },
                 );
             }
             ToNet::ForwardReply { to, id, mut reply, is_interleaved } => {

@@ -15,7 +15,7 @@
 
 use bytes::Bytes;
 use raftkv_api::{CloseReason, Error, ErrorCode, IfNotLeading, Request, SimpleAction, SimpleRequest};
-use raftkv_interthread::users::starting::{asks_for_home, depends_on_home};
+use raftkv_interthread::users::starting::asks_for_home;
 use raftkv_wire::protocol::{Next, ReplyLength};
 use raftkv_wire::{CompoundRequest, input};
 
@@ -88,7 +88,7 @@ impl RequestPipeline {
         match next {
             Next::Request { request, if_not_leading, length } => {
                 if let Some(wait) = &mut self.prefix_wait
-                    && (depends_on_home(&request) || asks_for_home(&request))
+                    && (request.describe().depends_on_home() || asks_for_home(&request))
                 {
                     wait.held = Some(Next::Request { request, if_not_leading, length });
                     return false;

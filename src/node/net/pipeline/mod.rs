@@ -44,6 +44,7 @@ use raftkv_api::{CloseReason, Error, ErrorCode, Reply};
 use raftkv_base::limits::PIPELINES_LEVEL;
 use raftkv_base::{NodeId, lowered};
 use raftkv_interthread::SharedState;
+use raftkv_interthread::events::RedisMark;
 use raftkv_redis::{Delivery, RespHost};
 use raftkv_wire::Hello;
 use raftkv_wire::protocol::lines;
@@ -87,6 +88,8 @@ pub struct RequestPipeline {
     pub(crate) admits_redis: bool,
     /// `Some` while the node may lack the prefixes of this connection's keys.
     prefix_wait: Option<Box<PrefixWait>>,
+    /// Stands for the prefix for Redis with which the open requests were decoded.
+    prefix_mark: RedisMark,
     /// The number of requests that have been decoded so far.
     decoded_requests: u64,
     /// Whether consecutive small writes are joined into one request, a *write group*. This requires that all members of the
@@ -116,6 +119,7 @@ impl RequestPipeline {
             phase: Phase::Serving,
             admits_redis: true,
             prefix_wait: None,
+            prefix_mark: RedisMark::EMPTY_PREFIX,
             decoded_requests: 0,
             joins_writes: false,
             unconfirmed_from: None,
@@ -156,6 +160,29 @@ impl RequestPipeline {
         self.requests.user.refresh(shared, certificate_name.as_deref(), has_requests);
         self.update_protocol_user();
         self.caller() != before && !self.caller().is_anonymous()
+    }
+
+    /// Call this method after [`RequestPipeline::refresh_user`]. After an error, close the connection without a further reply.
+    #[cold]
+    pub(crate) fn follow_redis_prefix(&mut self) -> Result<(), CloseReason> {
+        let current = RedisMark::from_prefix(&self.requests.user.state().redis_prefix);
+        if self.redis_mark().is_outdated_by(current) && !self.requests.is_idle() {
+            return Err(CloseReason::PrefixChanged);
+        }
+        self.prefix_mark = current;
+        Ok(())
+    }
+
+    /// The mark for the open requests. While the connection waits for the prefixes, only its own read is open.
+    #[inline]
+    pub(crate) fn redis_mark(&self) -> RedisMark {
+        match self.protocol {
+            ConnectionProtocol::Redis(_) if self.requests.user.home().is_none() && self.prefix_wait.is_none() => {
+                self.prefix_mark
+            }
+            ConnectionProtocol::Redis(_) => RedisMark::ANY_PREFIX,
+            _ => RedisMark::NONE,
+        }
     }
 
     /// Tells Redis's protocol about a change of the user. The other protocols leave all checks of rights to the node.

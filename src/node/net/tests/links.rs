@@ -9,7 +9,7 @@ use raftkv_base::limits::{
     PEER_PROTOCOL_LEVEL, READ_INDEX_LEVEL, REDIS_ONLY_LEVEL, TRANSACTIONS_LEVEL, WRITE_LISTS_LEVEL,
 };
 use raftkv_base::{Entry, EntryKind, LeaseId, LogIndex, Term};
-use raftkv_interthread::events::{FromNet, ToNet};
+use raftkv_interthread::events::{FromNet, RedisMark, ToNet};
 use raftkv_raft::{Body, Check, Message};
 use raftkv_wire::{Hello, HelloReply, Identity, PeerFrame};
 
@@ -151,7 +151,7 @@ fn two_nodes_link_both_ways_and_exchange_messages_forwards_and_answers() {
         term: Term(3),
         request: get(),
         is_interleaved: false,
-        is_from_redis: false,
+        redis_mark: RedisMark::NONE,
     });
     let forwarded = two.expect("a forwarded request", |event| match event {
         FromNet::Forwarded { from, id, term, request, .. } => Some((from, id, term, request)),
@@ -547,7 +547,7 @@ fn a_request_that_can_not_be_forwarded_is_refused_for_certain() {
         term: Term(1),
         request: get(),
         is_interleaved: false,
-        is_from_redis: false,
+        redis_mark: RedisMark::NONE,
     });
     let (from, id, reply) = node.unsent();
     assert_eq!((from, id, reply.result.unwrap_err().code), (node_id(2), 1, ErrorCode::NoLeader));
@@ -581,7 +581,7 @@ fn a_forwarded_keep_alive_overtakes_a_backlog_that_keeps_other_requests_out() {
         term: Term(1),
         request,
         is_interleaved: false,
-        is_from_redis: false,
+        redis_mark: RedisMark::NONE,
     };
     let mut events = Vec::from_iter((0..APPENDS).map(|_| ToNet::Send { message: append(1, 2, 200_000) }));
     events.extend([forward(1, Request::Lease(LeaseCommand::Keep(LeaseId(7)))), forward(2, get())]);
@@ -695,7 +695,7 @@ fn a_list_of_writes_is_forwarded_only_to_a_leader_that_knows_lists() {
         term: Term(1),
         request: request.clone(),
         is_interleaved: false,
-        is_from_redis: false,
+        redis_mark: RedisMark::NONE,
     };
     let (node, _peer) = linked_to(WRITE_LISTS_LEVEL - 1);
     node.send(forward());
@@ -715,7 +715,7 @@ fn a_list_of_writes_is_forwarded_only_to_a_leader_that_knows_lists() {
             term: Term(1),
             request,
             is_interleaved: false,
-            is_from_redis: false
+            redis_mark: 0
         }
     );
 }
@@ -729,7 +729,7 @@ fn refusal_for_leader_at(level: u32, request: Request) -> Error {
         id: 7,
         term: Term(1),
         is_interleaved: false,
-        is_from_redis: request.describe().demands().is_some(),
+        redis_mark: if request.describe().demands().is_some() { RedisMark::ANY_PREFIX } else { RedisMark::NONE },
         request,
     });
     node.expect("a refusal", |event| match event {

@@ -30,7 +30,7 @@ use raftkv_base::address::is_loopback;
 use raftkv_base::{LogIndex, Moment, Term};
 use raftkv_health::Problem;
 use raftkv_interthread::audit::AuditScope;
-use raftkv_interthread::events::{LoopId, Origin};
+use raftkv_interthread::events::{LoopId, Origin, RedisMark};
 use raftkv_interthread::users::may_lack_users;
 use raftkv_interthread::users::unverified_peers::{TRUST_VARIABLE, UnverifiedPeers};
 
@@ -87,6 +87,8 @@ pub struct AccessControl {
     changes: u64,
     mode: AccessMode,
     redis_prefix: Bytes,
+    /// The mark of `redis_prefix`.
+    redis_mark: RedisMark,
     authenticator: Authenticator,
     lockout: LockoutCheck,
     rates: Rates,
@@ -104,6 +106,7 @@ impl AccessControl {
             changes: 0,
             mode: AccessMode::Off,
             redis_prefix: Bytes::new(),
+            redis_mark: RedisMark::EMPTY_PREFIX,
             authenticator: Authenticator::new(request_timeout),
             lockout: LockoutCheck::default(),
             rates: Rates::default(),
@@ -159,6 +162,16 @@ impl AccessControl {
         &self.redis_prefix
     }
 
+    /// Refuses a request of Redis whose keys have another prefix than this node has applied.
+    #[inline]
+    pub fn check_redis_prefix(&self, recipient: Recipient) -> Result<(), Error> {
+        if recipient.redis_mark().is_outdated_by(self.redis_mark) {
+            let message = "the prefix of Redis's clients has just changed; nothing was done; try again";
+            return Err(Error::new(ErrorCode::Busy, message));
+        }
+        Ok(())
+    }
+
     /// The caller holds the lock of the state. Returns the entry that a new snapshot should include.
     pub fn on_rules_changed(&mut self, state: &StateMachine, access: &Access) -> Option<LogIndex> {
         let old_mode = std::mem::replace(&mut self.mode, access.mode());
@@ -166,6 +179,7 @@ impl AccessControl {
         self.authenticator.on_rules_changed(access);
         state.shared().served.publish_access(access);
         let old_prefix = std::mem::replace(&mut self.redis_prefix, access.redis_prefix().clone());
+        self.redis_mark = RedisMark::from_prefix(&self.redis_prefix);
         if old_mode != access.mode() {
             log::info!(target: LOG_TARGET, "authentication is {}", access.mode().as_str());
         }

@@ -39,7 +39,7 @@ pub fn admit(
         Request::WriteGroup(group) => group.len() as u32,
         // See `AccessControl::shorten_limited_pipeline`.
         Request::Script(_) => 1,
-        _ => origin.requests,
+        _ => origin.requests.into(),
     };
     let admitted = rates.admit(now, rights, requests);
     // Each such greeting needs a new connection, which costs the node more than the reply.

@@ -47,10 +47,10 @@ impl Replica {
                 self.turn.cluster.peers_mut().on_heard(self.turn.now, peer);
                 self.turn.step_raft(Input::Arriving { peer }, effects);
             }
-            FromNet::Forwarded { from, instance, id, term, caller, request, is_interleaved, is_from_redis } => {
+            FromNet::Forwarded { from, instance, id, term, caller, request, is_interleaved, redis_mark } => {
                 let proves_lead = self.turn.cluster.raft().is_lead_proven_by((from, instance), term);
                 let is_interleaved = is_interleaved && request.describe().is_short_read();
-                let recipient = Recipient::Peer { from, id, caller, proves_lead, is_interleaved, is_from_redis };
+                let recipient = Recipient::Peer { from, id, caller, proves_lead, is_interleaved, redis_mark };
                 self.on_forwarded(recipient, term, request, effects);
             }
             FromNet::ForwardReply { from, id, reply } => self.on_peer_reply((from, id), reply, effects),

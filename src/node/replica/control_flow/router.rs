@@ -80,6 +80,9 @@ impl Replica {
         deadline: Moment,
         effects: &mut Effects,
     ) {
+        if let Err(refusal) = self.access.check_redis_prefix(recipient) {
+            return effects.reply(recipient, self.turn.cluster.reply(Err(refusal)));
+        }
         match self.decide(arrival, recipient, &request) {
             Decision::Serve => self.accept(recipient, request, effects),
             Decision::ReadAsFollower => {

@@ -123,8 +123,8 @@ impl Forwarder {
             request: Some(request.clone()),
         });
         let caller = if mutant(Guard::CallerForwarded) { Caller::NODE } else { recipient.caller() };
-        let is_from_redis = recipient.is_from_redis();
-        effects.net.push(ToNet::Forward { to, id, term, caller, request, is_interleaved, is_from_redis });
+        let redis_mark = recipient.redis_mark();
+        effects.net.push(ToNet::Forward { to, id, term, caller, request, is_interleaved, redis_mark });
     }
 
     /// Holds a request until a leader is reachable, or answers it if the client should look elsewhere.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raftkv_api::{ErrorCode, ImageChunk, Outcome, Reply, Request};
 use raftkv_base::{LogIndex, Term};
-use raftkv_interthread::events::{FromNet, ToNet};
+use raftkv_interthread::events::{FromNet, RedisMark, ToNet};
 use raftkv_raft::{Body, DiskEvent, MissingEntry};
 
 use super::snapshot_requests::following;
@@ -130,7 +130,7 @@ fn requests_about_a_node_itself_are_not_answered_for_another_node() {
             term: Term(2),
             request,
             is_interleaved: false,
-            is_from_redis: false,
+            redis_mark: RedisMark::NONE,
         });
         let [ToNet::ForwardReply { id: 7, reply, .. }] = &forwarded.net[..] else { panic!("{forwarded:?}") };
         assert_eq!(code(reply), Some(ErrorCode::BadArguments));

@@ -31,7 +31,16 @@ fn forward(rig: &mut Rig, first: u64, steps: &[Step]) -> Effects {
             let (from, instance, term, caller) = (node(2), instance(2), Term(2), Caller::ANONYMOUS);
             let (request, is_interleaved) = (request_of(*step), step.is_none());
             replica.on_net(
-                FromNet::Forwarded { from, instance, id, term, caller, request, is_interleaved, is_from_redis: false },
+                FromNet::Forwarded {
+                    from,
+                    instance,
+                    id,
+                    term,
+                    caller,
+                    request,
+                    is_interleaved,
+                    redis_mark: RedisMark::NONE,
+                },
                 effects,
             );
         }

@@ -190,7 +190,7 @@ fn keep_alives_are_answered_beside_a_blocked_write() {
             term: Term(2),
             request: KEEP,
             is_interleaved: false,
-            is_from_redis: false,
+            redis_mark: RedisMark::NONE,
         };
         let replies = rig.on_net(forwarded).net;
         assert!(matches!(replies[..], [ToNet::ForwardReply { reply: Reply { result: Ok(_), .. }, .. }]), "{replies:?}");

@@ -40,7 +40,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftkv_api::{ErrorCode, IfNotLeading, Operation, Outcome, Reply, Request, Written};
 use raftkv_base::{ClusterId, EntryKind, LogIndex, Moment, Revision, Space, Term, limits};
-use raftkv_interthread::events::{FromNet, Origin, ToNet};
+use raftkv_interthread::events::{FromNet, Origin, RedisMark, ToNet};
 use raftkv_raft::{Acked, Body, Check, DiskEvent, Message, Recovered, StateDigest};
 
 use super::testing::{CLIENT, Rig, entry, get, instance, link_up, link_up_with, members, node, noop, put};
@@ -142,7 +142,7 @@ fn a_request_for_latencies_that_comes_to_consensus_is_refused() {
         term: Term(2),
         request: Request::Latency,
         is_interleaved: false,
-        is_from_redis: false,
+        redis_mark: RedisMark::NONE,
     };
     let effects = rig.on_net(forwarded);
     let [ToNet::ForwardReply { id: 7, reply, .. }] = &effects.net[..] else { panic!("{effects:?}") };
@@ -340,7 +340,7 @@ fn a_forwarded_status_request_is_answered() {
         term: Term(2),
         request,
         is_interleaved: false,
-        is_from_redis: false,
+        redis_mark: RedisMark::NONE,
     };
     let effects = rig.on_net(forwarded);
     let status = |event: &ToNet| {
@@ -383,7 +383,7 @@ fn a_node_that_does_not_lead_certainly_refuses_forwarded_requests() {
             term: Term(1),
             request,
             is_interleaved: false,
-            is_from_redis: false,
+            redis_mark: RedisMark::NONE,
         };
         let effects = rig.on_net(forwarded);
         let [ToNet::ForwardReply { to, id: 7, reply, .. }] = &effects.net[..] else { panic!("{effects:?}") };
@@ -407,7 +407,7 @@ fn a_write_that_was_forwarded_in_another_term_is_refused_and_never_proposed() {
             term: Term(term),
             request: put(),
             is_interleaved: false,
-            is_from_redis: false,
+            redis_mark: RedisMark::NONE,
         };
         let effects = rig.on_net(forwarded);
         let refused = |event: &ToNet| match event {
@@ -570,7 +570,7 @@ fn a_forwarded_write_enters_the_log_only_in_its_term() {
             term: Term(term),
             request: put(),
             is_interleaved: false,
-            is_from_redis: false,
+            redis_mark: RedisMark::NONE,
         });
         assert_eq!(rig.replica.view().last, LogIndex(last), "the write is meant for term {term}");
     }
@@ -589,7 +589,7 @@ fn a_follower_can_apply_a_forwarded_write_before_its_result_arrives() {
             term: Term(2),
             request: put(),
             is_interleaved: false,
-            is_from_redis: false,
+            redis_mark: RedisMark::NONE,
         };
         leader.on_net(forwarded);
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use raftkv_api::{ErrorCode, IfNotLeading, Operation, Outcome, Reply, Request};
 use raftkv_base::{ClusterId, EntryKind, HardState, LogIndex, Space, SpaceShortage, Term};
 use raftkv_health::Problem;
-use raftkv_interthread::events::{FromNet, ToNet};
+use raftkv_interthread::events::{FromNet, RedisMark, ToNet};
 use raftkv_raft::{Absence, Body, DiskEvent, EntryId, LogDamage, LogTail, Message, MissingEntry, Recovered};
 
 use super::{code, replies};
@@ -38,7 +38,7 @@ fn a_leader_short_of_space_refuses_puts_then_all_writes_and_names_the_disk() {
         term: Term(2),
         request,
         is_interleaved: false,
-        is_from_redis: false,
+        redis_mark: RedisMark::NONE,
     };
     rig.on_disk(DiskEvent::Space(Space::Low));
     let own = "the disk of node 1 is nearly full, and only deletes are accepted; nothing was done; make room there and \

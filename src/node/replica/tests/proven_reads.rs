@@ -27,7 +27,7 @@ fn forward_get(rig: &mut Rig, directory: u32, id: u64) -> Effects {
         caller,
         request: get(),
         is_interleaved: false,
-        is_from_redis: false,
+        redis_mark: RedisMark::NONE,
     })
 }
 

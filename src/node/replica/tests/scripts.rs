@@ -384,7 +384,7 @@ impl Scripting {
             caller: Default::default(),
             request,
             is_interleaved: false,
-            is_from_redis: false,
+            redis_mark: RedisMark::NONE,
         };
         self.step(|rig| rig.on_net(event));
     }

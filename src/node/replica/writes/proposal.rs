@@ -298,7 +298,7 @@ impl Proposal {
 /// See [`raftkv_api::Envelope::is_from_redis`]. Other clients' deletes and keep-alives may share such an entry.
 #[inline]
 fn are_from_redis(proposals: &[Proposal]) -> bool {
-    let is_from_redis = |proposal: &Proposal| proposal.recipient.is_from_redis();
+    let is_from_redis = |proposal: &Proposal| proposal.recipient.redis_mark().is_from_redis();
     proposals.iter().any(is_from_redis)
         && proposals.iter().all(|proposal| is_from_redis(proposal) || !proposal.may_put())
 }

@@ -389,7 +389,7 @@ impl Consensus {
         {
             budget = budget.saturating_sub(turn_share_of(&request));
             if let FromNet::Request { origin, delivered_at, .. } = request {
-                self.meter.on_request(now, delivered_at, origin.requests);
+                self.meter.on_request(now, delivered_at, origin.requests.into());
                 if origin.in_flight.is_traced()
                     && let Some((_, tracer)) = &mut self.observers
                 {

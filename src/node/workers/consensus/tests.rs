@@ -7,7 +7,7 @@ use raftkv_base::limits::{
     ELECTION_TIMEOUT_MAX, ELECTION_TIMEOUT_MIN, HEARTBEAT_INTERVAL, PROMISE_MAX, SNAPSHOTS_LEVEL, WRITES_MAX,
 };
 use raftkv_base::{EntryKind, LogIndex, Space, Term};
-use raftkv_interthread::events::Origin;
+use raftkv_interthread::events::{Origin, RedisMark};
 use raftkv_interthread::status::NodeCondition;
 use raftkv_raft::{Check, Fetch, Message};
 use raftkv_replica::MemoryUse;
@@ -77,7 +77,7 @@ fn a_turn_takes_no_more_forwarded_writes_in_lists_than_one_by_one() {
         term: Term(1),
         request: list.clone(),
         is_interleaved: false,
-        is_from_redis: false,
+        redis_mark: RedisMark::NONE,
     };
     let mut events = (0..1000).map(forwarded).map(ConsensusEvent::FromNet);
     consensus.peer_credit.take(1 << 30);

@@ -7,7 +7,7 @@ use raftkv_api::incident::PeerNote;
 use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::is_same_address;
 use raftkv_base::{InstanceId, Moment, NodeId};
-use raftkv_interthread::events::{ConnectionId, FromNet};
+use raftkv_interthread::events::{ConnectionId, FromNet, RedisMark};
 use raftkv_raft::Body;
 use raftkv_wire::PeerFrame;
 
@@ -59,8 +59,9 @@ impl Links {
                 }
                 Some(FromNet::Raft { message })
             }
-            PeerFrame::Forward { id, term, caller, request, is_interleaved, is_from_redis } => {
-                Some(FromNet::Forwarded { from, instance, id, term, caller, request, is_interleaved, is_from_redis })
+            PeerFrame::Forward { id, term, caller, request, is_interleaved, redis_mark } => {
+                let redis_mark = RedisMark(redis_mark);
+                Some(FromNet::Forwarded { from, instance, id, term, caller, request, is_interleaved, redis_mark })
             }
             PeerFrame::ForwardReply { id, reply } => Some(FromNet::ForwardReply { from, id, reply }),
             PeerFrame::Note(note) => {

@@ -12,7 +12,7 @@ use raftkv_base::limits::{
     WRITE_LISTS_LEVEL,
 };
 use raftkv_base::{Moment, NodeId, Term, lowered};
-use raftkv_interthread::events::{FromNet, no_link_to_leader, reply_cost_bytes};
+use raftkv_interthread::events::{FromNet, RedisMark, no_link_to_leader, reply_cost_bytes};
 use raftkv_interthread::memory_shares::SMALL_REPLY_BYTES;
 use raftkv_raft::limits::ADAPTIVE_TIMEOUT_MAX;
 use raftkv_raft::{Body, Message};
@@ -29,7 +29,7 @@ pub struct ForwardedRequest {
     pub caller: Caller,
     pub request: Request,
     pub is_interleaved: bool,
-    pub is_from_redis: bool,
+    pub redis_mark: RedisMark,
 }
 
 impl Links {
@@ -72,7 +72,7 @@ impl Links {
     /// received a refused request, so the cluster has certainly not applied it.
     pub fn on_forward(&mut self, io: &mut impl LinkIo, to: NodeId, forward: ForwardedRequest) {
         let refusal = self.why_not_forwarded(to, &forward);
-        let ForwardedRequest { id, term, caller, request, is_interleaved, is_from_redis } = forward;
+        let ForwardedRequest { id, term, caller, request, is_interleaved, redis_mark: RedisMark(redis_mark) } = forward;
         match refusal {
             Some((code, message)) => {
                 let reply = Reply::refused(code, message, None);
@@ -85,7 +85,7 @@ impl Links {
                     io,
                     to,
                     urgency,
-                    &PeerFrame::Forward { id, term, caller, request, is_interleaved, is_from_redis },
+                    &PeerFrame::Forward { id, term, caller, request, is_interleaved, redis_mark },
                 )
             }
         }
@@ -121,7 +121,7 @@ impl Links {
             }
             Some(link) if request.describe().level() > 0 && !link.has_level(request.describe().level()) => {
                 // Redis's SCAN needs that level only after the cluster has reached it.
-                let is_flush = forward.is_from_redis && request.describe().level() == REDIS_ONLY_LEVEL;
+                let is_flush = forward.redis_mark.is_from_redis() && request.describe().level() == REDIS_ONLY_LEVEL;
                 let message = if is_flush {
                     format!(
                         "node {to}, which leads, runs a version that can't spare the keys of other protocols; {FLUSH_ADVICE}"

@@ -3,7 +3,7 @@
 use raftkv_api::{IfNotLeading, Instruction};
 use raftkv_base::Term;
 use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
-use raftkv_interthread::events::{FromNet, Origin};
+use raftkv_interthread::events::{FromNet, Origin, RedisMark};
 
 use super::decision::{Arrival, Decision};
 use super::*;
@@ -104,7 +104,7 @@ fn only_the_leader_of_its_term_serves_a_forwarded_request() {
         caller: Default::default(),
         proves_lead: false,
         is_interleaved: false,
-        is_from_redis: false,
+        redis_mark: RedisMark::NONE,
     };
     let too_late = "Serve Serve no_leader no_leader no_leader bad_arguments bad_arguments";
     for (rig, term, expected) in [

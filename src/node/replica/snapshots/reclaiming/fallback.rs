@@ -10,7 +10,7 @@ use raftkv_api::Request;
 use raftkv_api::access::Caller;
 use raftkv_base::limits::TRANSACTIONS_LEVEL;
 use raftkv_base::{EntryKind, LogIndex, Moment};
-use raftkv_interthread::events::ToNet;
+use raftkv_interthread::events::{RedisMark, ToNet};
 use raftkv_raft::Input;
 
 use crate::context::TurnContext;
@@ -63,7 +63,7 @@ pub fn request_empty_entry(turn: &mut TurnContext, forwarder: &mut Forwarder, ef
                 caller: Caller::NODE,
                 request,
                 is_interleaved: false,
-                is_from_redis: false,
+                redis_mark: RedisMark::NONE,
             });
         }
         _ => {

@@ -45,7 +45,7 @@ use raftkv_api::access::Caller;
 use raftkv_api::{Error, ErrorCode, Outcome, ReplyResult, Request};
 use raftkv_base::{LogIndex, Moment, NodeId, Space};
 use raftkv_health::Problem;
-use raftkv_interthread::events::ToNet;
+use raftkv_interthread::events::{RedisMark, ToNet};
 
 use self::attempts::{AttemptHistory, ReclaimAttempt};
 use self::fallback::{OwedSnapshot, request_empty_entry};
@@ -247,7 +247,7 @@ impl SpaceReclaimer {
                 caller: Caller::NODE,
                 request: Request::Storage,
                 is_interleaved: false,
-                is_from_redis: false,
+                redis_mark: RedisMark::NONE,
             });
             self.phase = Phase::AskingLeader { usage, question: (leader, id), deadline: turn.now + REPLY_WAIT_MAX };
         } else {

@@ -126,7 +126,7 @@ impl Outbox for Router {
                 ToNet::Send { message } => {
                     self.routes.deliver(self.id, message.to, FromNet::Raft { message });
                 }
-                ToNet::Forward { to, id, term, caller, request, is_interleaved, is_from_redis } => {
+                ToNet::Forward { to, id, term, caller, request, is_interleaved, redis_mark } => {
                     let forwarded = FromNet::Forwarded {
                         from: self.id,
                         instance: self.instance,
@@ -135,7 +135,7 @@ impl Outbox for Router {
                         caller,
                         request,
                         is_interleaved,
-                        is_from_redis,
+                        redis_mark,
                     };
                     if !self.routes.deliver(self.id, to, forwarded) {
                         let (code, message) = no_link_to_leader(to);
