@@ -1,4 +1,10 @@
 // Tickets sells tickets from a stock in raftkv. The arguments are the addresses of the nodes' HTTP ports.
+//
+// Debian's libraries need Go's older GOPATH mode. In that mode, Go resolves the /v3 in the import paths only if the
+// program has a go.mod. Debian 12's packages are too old.
+//
+// clientv3 repeats reads by itself, and resumes watches and keep-alives at another node. It does not repeat a write
+// whose outcome is unknown. It logs a warning for each failed call, even if a retry then succeeds.
 package main
 
 import (

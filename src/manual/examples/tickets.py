@@ -48,6 +48,7 @@ def is_transient(error: redis.RedisError) -> bool:
         return False
     if isinstance(error, redis.ResponseError):
         return str(error).startswith(TRANSIENT_CODES)
+    # After these errors, the write may have been applied: redis-py also raises WatchError for a broken connection.
     return isinstance(error, (redis.ConnectionError, redis.TimeoutError, redis.WatchError))
 
 
