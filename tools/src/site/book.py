@@ -4,6 +4,7 @@
 |-------------------------------------|------------------------------------------------------------------|
 | README.md                           | index.md                                                         |
 | src/manual/NAME                     | NAME                                                             |
+| tools/src/site/reference.md         | reference.md, in the place of the manual's short page            |
 | src/manual/examples/NAME            | examples/NAME.md, a page that shows the program                  |
 | another linked document or image    | repository/PATH                                                  |
 | another linked file or folder       | none; the link leads to the repository, or keeps only its text   |
@@ -17,6 +18,8 @@ from urllib.parse import urlsplit
 
 MANUAL = "src/manual/"
 EXAMPLES = "src/manual/examples/"
+# A test of the repository generates the full reference from the help. Its links start at the manual's folder.
+REPLACEMENTS = {"src/manual/reference.md": "tools/src/site/reference.md"}
 IMAGE_SUFFIXES = (".png", ".svg", ".jpg")
 CODE = r"(?P<ticks>`+).*?(?<!`)(?P=ticks)(?!`)"
 # These patterns also match code spans and blocks, so that a search skips the links and tags inside them.
@@ -94,7 +97,7 @@ class Book:
         (folder / "SUMMARY.md").write_text(self.summary(entries))
 
     def page(self, file: str, place: str) -> str:
-        text = (self.root / file).read_text()
+        text = (self.root / REPLACEMENTS.get(file, file)).read_text()
         if file.startswith(EXAMPLES):
             return f"# {file.removeprefix(EXAMPLES)}\n\n``````{PurePosixPath(file).suffix[1:]}\n{text}``````\n"
         if tags := [match["tag"] for match in CODE_OR_TAG.finditer(text) if match["tag"]]:

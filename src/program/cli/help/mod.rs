@@ -10,7 +10,7 @@
 //! | `notes` | splits the notes of a command into prose, tables and examples |
 //! | `terminal` | `--help` and `raftkv help` |
 //! | `man_pages` | `raftkv man-pages` |
-//! | `reference` | the manual's page |
+//! | `reference` | the manual's page, and the full reference |
 
 mod groups;
 pub(crate) mod man_pages;
@@ -24,7 +24,7 @@ mod tests;
 use clap::Command;
 
 /// `command` and all commands below it, each parent before its children. `command` must be built.
-fn all_commands(command: &Command) -> Vec<&Command> {
+pub(crate) fn all_commands(command: &Command) -> Vec<&Command> {
     let children = command.get_subcommands().filter(|child| child.get_name() != "help" && !child.is_hide_set());
     std::iter::once(command).chain(children.flat_map(all_commands)).collect()
 }

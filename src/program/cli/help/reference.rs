@@ -1,6 +1,13 @@
-//! Writes the manual's page `reference`. A test compares the result with the checked-in page.
+//! Writes the reference in two lengths. Tests compare both with their checked-in copies.
 //!
-//! The page has only what the definitions of the commands say. It shows no value of a variable, and no version.
+//! | form | content | readers |
+//! |---|---|---|
+//! | short | the common options, the node's options, and one line for each command | the manual's page `reference` |
+//! | full | all options and examples | the site; searches and links of `raftkv manual` |
+//!
+//! Each heading of the short form is also in the full form, so one link serves both.
+//!
+//! The reference has only what the definitions of the commands say. It shows no value of a variable, and no version.
 
 use std::collections::BTreeMap;
 
@@ -17,12 +24,20 @@ const COMMON_COMMANDS_MIN: usize = 20;
 const SHARING_COMMANDS_MIN: usize = 4;
 const COMMENT_WIDTH: usize = 100;
 
-const INTRODUCTION: &str = "\
-# Reference of all commands and node options
+const TITLE: &str = "# Reference of all commands and node options\n";
 
+const FULL_INTRODUCTION: &str = "
 This page lists every command with its options and examples. [`raftkv node`](#raftkv-node) has the options of a node.
 `raftkv help COMMAND` prints all options of one command.
+";
 
+const SHORT_INTRODUCTION: &str = "
+This page lists every command, the options that most commands share, and the [options of a node](#raftkv-node).
+`raftkv help COMMAND` prints all options and examples of one command. `raftkv manual OPTION` explains any option, such as
+`--if-absent`.
+";
+
+const OTHER_PAGES: &str = "
 Other pages explain [addresses and units](commands.md), [exit statuses](messages.md#exit-statuses-exit-codes), the node's
 [configuration file and variables](commands.md#configuration), and [etcd's flags](etcd-flags.md).
 ";
@@ -50,25 +65,46 @@ struct ExplainedOnce {
     of_node: Vec<Entry>,
 }
 
-/// The text of `src/manual/reference.md`.
+/// The short reference, which is the text of `src/manual/reference.md`.
+pub fn short_reference_page() -> String {
+    let program = built_program();
+    let mut page = opening(SHORT_INTRODUCTION, &program);
+    page.extend(listed_commands(&program).map(short_section));
+    page
+}
+
+/// The full reference, with the options and examples of each command.
 pub fn reference_page() -> String {
-    let mut program = Arguments::command().disable_help_subcommand(true);
-    program.build();
+    let program = built_program();
     let common = options_of_at_least(COMMON_COMMANDS_MIN, &program);
     let mut shared = options_of_at_least(SHARING_COMMANDS_MIN, &program);
     shared.retain(|entry| !common.contains(entry));
     let of_node = entries(program.find_subcommand("node").expect("the program has this command"));
     let explained = ExplainedOnce { common, shared, of_node };
-    let mut page = INTRODUCTION.to_string() + &index(&program);
-    page += &format!("\n## Common options\n\n{}\n", about_common_options(&program));
-    page += &list(&explained.common);
+    let mut page = opening(FULL_INTRODUCTION, &program);
     page += "\n## Shared options\n\nSeveral commands take these options, and name them in their sections.\n";
     page += &list(&explained.shared);
-    let listed = GROUPS.iter().flat_map(|(_, names)| *names);
-    for command in listed.filter_map(|name| program.find_subcommand(name)).flat_map(all_commands) {
-        page += &section(command, &explained);
-    }
+    page.extend(listed_commands(&program).flat_map(all_commands).map(|command| section(command, &explained)));
     page
+}
+
+fn built_program() -> Command {
+    let mut program = Arguments::command().disable_help_subcommand(true);
+    program.build();
+    program
+}
+
+/// The commands directly below the program, in the order of their groups.
+fn listed_commands(program: &Command) -> impl Iterator<Item = &Command> {
+    GROUPS.iter().flat_map(|(_, names)| *names).filter_map(|name| program.find_subcommand(name))
+}
+
+/// The page up to the end of the common options.
+fn opening(introduction: &str, program: &Command) -> String {
+    let mut text = [TITLE, introduction, OTHER_PAGES, &index(program)].concat();
+    text += &format!("\n## Common options\n\n{}\n", about_common_options(program));
+    text += &list(&options_of_at_least(COMMON_COMMANDS_MIN, program));
+    text
 }
 
 fn index(program: &Command) -> String {
@@ -110,11 +146,33 @@ fn names<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> String {
     Vec::from_iter(entries.into_iter().map(|entry| format!("`{}`", entry.name()))).join(", ")
 }
 
+fn full_name(command: &Command) -> &str {
+    command.get_bin_name().expect("the program is built")
+}
+
+fn heading_and_summary(command: &Command) -> String {
+    format!("\n## {}\n\n{}.\n", full_name(command), markdown(&summary(command)))
+}
+
+fn short_section(command: &Command) -> String {
+    let mut text = heading_and_summary(command);
+    if command.get_name() == "node" {
+        text += &list(&entries(command));
+    }
+    if command.has_subcommands() {
+        text += "\n";
+        for inner in all_commands(command).into_iter().filter(|inner| !inner.has_subcommands()) {
+            let name = full_name(inner).trim_start_matches("raftkv ");
+            text += &format!("- `{name}`: {}.\n", markdown(&summary(inner)));
+        }
+    }
+    text
+}
+
 fn section(command: &Command, explained: &ExplainedOnce) -> String {
-    let name = command.get_bin_name().expect("the program is built");
     let usage = command.clone().render_usage().to_string();
     let usage = usage.trim_start_matches("Usage: ");
-    let mut text = format!("\n## {name}\n\n{}.\n", markdown(&summary(command)));
+    let mut text = heading_and_summary(command);
     // The sections of the subcommands follow, with their own usage.
     if !command.has_subcommands() {
         text += &format!("\n```text\n{usage}\n```\n");

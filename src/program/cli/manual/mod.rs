@@ -3,11 +3,13 @@
 //! | file | content |
 //! |---|---|
 //! | `section` | splits a page at its headings |
+//! | `full_reference` | adds the help's options and examples to the sections |
 //! | `names` | resolves names, abbreviations and links |
 //! | `search` | finds words |
 //! | `layout` | turns Markdown into text for a terminal |
 //! | `pager` | shows that text |
 
+mod full_reference;
 mod layout;
 mod names;
 mod pager;
@@ -117,6 +119,16 @@ mod tests {
             assert!(found.starts_with("(from raftkv manual coordination#recipes)\n\n## Recipes\n"), "{found}");
             assert!(found.contains("\n### Service discovery\n") && found.matches("\n## ").count() == 1, "{found}");
         }
+    }
+
+    #[test]
+    fn a_link_into_the_reference_opens_the_options_that_the_short_page_lacks() {
+        let text = |wanted: &str| find(wanted).unwrap().remove(0).markdown;
+        for (link, option) in [("reference#raftkv-put", "`--if-value "), ("reference#shared-options", "`--once ")] {
+            assert!(text(link).starts_with(&format!("(from raftkv manual {link})")), "{link}");
+            assert!(text(link).contains(option) && !text("reference").contains(option), "{link}");
+        }
+        assert!(text("reference.md#raftkv-member-add").contains("\nraftkv member add [OPTIONS]"));
     }
 
     #[test]

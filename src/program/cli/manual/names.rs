@@ -2,6 +2,7 @@
 
 use raftkv_manual::{CURRENT_PAGES, moved_to};
 
+use super::full_reference::all_sections;
 use super::section::Section;
 use crate::output::print_error;
 
@@ -79,7 +80,7 @@ fn section_at(link: &str) -> Option<Section> {
 }
 
 fn with_anchor(anchor: &str) -> Vec<Section> {
-    CURRENT_PAGES.iter().flat_map(Section::all_of).filter(|section| section.anchor() == anchor).collect()
+    all_sections().filter(|section| section.anchor() == anchor).collect()
 }
 
 #[cfg(test)]

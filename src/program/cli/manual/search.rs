@@ -2,22 +2,21 @@
 
 use std::cmp::Reverse;
 
-use raftkv_manual::CURRENT_PAGES;
-
+use super::full_reference::{REFERENCE, all_sections};
 use super::section::{Excerpt, Section};
 
 /// A common word is in dozens of sections. A search prints only the headings of the further ones.
 const WHOLE_SECTIONS_MAX: usize = 5;
-/// This page mentions nearly every word, and has long sections. A search prints its sections only if no other page has
-/// the word.
-const REFERENCE: &str = "reference";
 const OPTIONS_MAX: usize = 5;
 
 /// The sections with the phrase `wanted`, or else those with all of its words. The best match comes first.
+///
+/// The reference mentions nearly every word, and has long sections. A search prints its sections only if no other page
+/// has the word.
 pub fn search(wanted: &str) -> Vec<Excerpt> {
     let phrase = normalize(wanted);
     let (reference, others): (Vec<Section>, Vec<Section>) =
-        CURRENT_PAGES.iter().flat_map(Section::all_of).partition(|section| section.page.name == REFERENCE);
+        all_sections().partition(|section| section.page.name == REFERENCE);
     let options = options_named(&phrase, &reference);
     let mut found = best_sections(&phrase, &others);
     if found.is_empty() && options.is_empty() {
@@ -28,9 +27,7 @@ pub fn search(wanted: &str) -> Vec<Excerpt> {
     if !further.is_empty() {
         excerpts.push(Excerpt { page: "", markdown: format!("Further sections:\n\n{}", commands_for(further)) });
     }
-    if !options.is_empty() {
-        excerpts.push(Excerpt::quoting(&reference[0], &options.concat()));
-    }
+    excerpts.extend(options);
     excerpts
 }
 
@@ -54,18 +51,27 @@ fn best_sections(phrase: &str, sections: &[Section]) -> Vec<Section> {
 }
 
 /// One line for each option whose name has `phrase`. It begins with the first command that takes the option.
-fn options_named(phrase: &str, reference: &[Section]) -> Vec<String> {
-    let mut options: Vec<(&str, &str)> = Vec::new();
+fn options_named(phrase: &str, reference: &[Section]) -> Vec<Excerpt> {
+    let mut options: Vec<(&Section, &str)> = Vec::new();
     for section in reference {
         let entries = section.own_text.lines().filter_map(|line| line.strip_prefix("- "));
         for entry in entries.filter(|entry| entry.starts_with("`-")) {
-            let name = entry.split(['<', ':']).next().unwrap_or_default();
-            if count_mentions(name, phrase) > 0 && options.iter().all(|(_, known)| *known != entry) {
-                options.push((section.heading, entry));
+            if count_mentions(option_name(entry), phrase) > 0 && options.iter().all(|(_, known)| *known != entry) {
+                options.push((section, entry));
             }
         }
     }
-    options.iter().take(OPTIONS_MAX).map(|(command, entry)| format!("- {command}, {entry}\n")).collect()
+    // Longer names, such as `--token-file`, must not push `--to` out of the list.
+    options.sort_by_key(|(_, entry)| !option_name(entry).split([' ', '`']).any(|name| normalize(name) == phrase));
+    options.truncate(OPTIONS_MAX);
+    let line = |(section, entry): &(&Section, &str)| format!("- {}, {entry}\n", section.heading);
+    let by_command = options.chunk_by(|(one, _), (other, _)| one.heading == other.heading);
+    by_command.map(|options| Excerpt::quoting(options[0].0, &String::from_iter(options.iter().map(line)))).collect()
+}
+
+/// The start of an entry of the reference, up to the option's value or explanation.
+fn option_name(entry: &str) -> &str {
+    entry.split(['<', ':']).next().unwrap_or_default()
 }
 
 /// The sections that mention all `terms`. They are ranked by their heading, then by their page's title, and then by their text.
@@ -96,7 +102,13 @@ fn count_mentions(text: &str, term: &str) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
+    use clap::{Arg, CommandFactory};
+
     use super::*;
+    use crate::Arguments;
+    use crate::help::all_commands;
 
     fn output(wanted: &str) -> String {
         search(wanted).into_iter().map(|excerpt| excerpt.markdown).collect()
@@ -144,6 +156,28 @@ mod tests {
         let found = output("restore");
         assert_eq!(found.matches("(from raftkv manual ").count(), WHOLE_SECTIONS_MAX);
         assert!(found.contains("\nFurther sections:\n\n    raftkv manual "), "{found}");
+    }
+
+    #[test]
+    fn each_option_of_the_help_is_found_by_its_name() {
+        let reference = Vec::from_iter(all_sections().filter(|section| section.page.name == REFERENCE));
+        let mut program = Arguments::command().disable_help_subcommand(true);
+        program.build();
+        let options = all_commands(&program).into_iter().flat_map(|command| command.get_arguments());
+        let mut names = BTreeSet::from_iter(options.filter(|option| !option.is_hide_set()).filter_map(Arg::get_long));
+        names.retain(|name| !["help", "version"].contains(name));
+        assert!(names.len() > 100, "{names:?}");
+        for option in names.iter().map(|name| format!("--{name}")) {
+            let found = options_named(&normalize(&option), &reference);
+            let entry = found.first().and_then(|excerpt| excerpt.markdown.split('`').nth(1)).unwrap_or_default();
+            assert!(entry.split(' ').any(|word| word == option), "{option}: {found:?}");
+        }
+    }
+
+    #[test]
+    fn a_search_finds_an_option_that_only_the_help_explains() {
+        let expected = "(from raftkv manual reference#raftkv-list)\n\n- raftkv list, `--reverse`: Begin with";
+        assert!(output("--reverse").contains(expected), "{}", output("--reverse"));
     }
 
     #[test]

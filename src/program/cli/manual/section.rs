@@ -46,9 +46,9 @@ impl Section {
         if self.is_whole_page() { self.page.name.to_string() } else { format!("{}#{}", self.page.name, self.anchor()) }
     }
 
-    /// A section also contains itself.
+    /// A section also contains itself. The short page `reference` contains the sections of the full reference.
     pub fn contains(&self, other: &Section) -> bool {
-        self.page.name == other.page.name && self.whole_text.contains(other.whole_text)
+        self.page.name == other.page.name && (self.is_whole_page() || self.whole_text.contains(other.whole_text))
     }
 
     pub fn is_whole_page(&self) -> bool {

@@ -4,6 +4,7 @@ import tempfile
 import unittest
 from pathlib import Path
 
+from src.site.__main__ import ROOT
 from src.site.book import Book, SiteError
 from src.site.links import find_problems
 
@@ -44,6 +45,13 @@ class SiteTest(unittest.TestCase):
         self.assertIn("![plot](plot.svg) [back](../../index.md#top)", book["repository/github/SECURITY.md"])
         self.assertIn("repository/github/plot.svg", book)
         self.assertIn("- [Security](repository/github/SECURITY.md)", book["SUMMARY.md"])
+
+    def test_the_site_has_the_full_reference_in_the_place_of_the_short_one(self) -> None:
+        book = Book(ROOT, None)
+        self.assertIn("src/manual/reference.md", book.listed_pages)
+        page = book.page("src/manual/reference.md", "reference.md")
+        for part in ["## raftkv member add", "- `--if-value <VALUE>`: ", "raftkv put greeting ", "](commands.md)"]:
+            self.assertIn(part, page)
 
     def test_a_table_keeps_each_option_of_a_command_whole(self) -> None:
         page = self.book_with("`a -b`\n\n| `c` | `a -b` |")["start.md"]
