@@ -1,6 +1,6 @@
 //! Metrics, health and readiness.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::common::site::Site;
 use crate::common::talk::netcat;
@@ -13,38 +13,30 @@ fn metrics_in(text: &str) -> BTreeSet<&str> {
     words.map(|name| name.trim_end_matches("_bucket").trim_end_matches("_sum").trim_end_matches("_count")).collect()
 }
 
-/// Generates the table at the end of the page `metrics`. Only its labels are written by hand, because a metric can lack samples.
+/// The page `metrics` lists each metric, as in `name{label,label}`. A metric can lack samples, so a scrape may
+/// show fewer labels than the page.
 fn assert_manual_describes(scrape: &str) {
-    const PAGE: &str = "src/manual/metrics.md";
-    const HEAD: &str = "| metric | labels | type | meaning |\n|---|---|---|---|\n";
-    let page = std::fs::read_to_string(PAGE).unwrap();
-    let (introduction, old_rows) = page.split_once(HEAD).unwrap();
-    let mut generated = [introduction, HEAD].concat();
+    let (_, table) = include_str!("../../../src/manual/metrics.md").split_once("| subject | metrics |\n").unwrap();
+    let rows = table.lines().take_while(|line| line.starts_with('|'));
+    let entries = rows.flat_map(|row| row.split('`').skip(1).step_by(2));
+    let mut listed = BTreeMap::from_iter(entries.map(|entry| entry.split_once('{').unwrap_or((entry, ""))));
     for family in scrape.split("# HELP ").filter(|text| text.starts_with("raftkv_") || text.starts_with("process_")) {
         let mut lines = family.lines();
-        let (name, meaning) = lines.next().unwrap().split_once(' ').unwrap();
-        let kind = lines.next().unwrap().rsplit(' ').next().unwrap();
-        let old_row = old_rows.lines().find(|row| row.starts_with(&format!("| `{name}` |")));
-        let labels = old_row.and_then(|row| row.split('|').nth(2)).unwrap_or_default().trim();
+        let (name, _) = lines.next().unwrap().split_once(' ').unwrap();
+        let labels = listed.remove(name).unwrap_or_else(|| panic!("add {name} to the page metrics"));
+        let kind_on_page = match name {
+            "raftkv_stage_duration_seconds" => "histogram",
+            _ if name.ends_with("_total") => "counter",
+            _ => "gauge",
+        };
+        assert_eq!(lines.next().unwrap().rsplit(' ').next(), Some(kind_on_page), "{name}");
         let pairs = lines.flat_map(|sample| sample.split(['{', ','])).filter_map(|pair| pair.split_once("=\""));
         for (label, _) in pairs.filter(|(label, _)| *label != "le") {
-            assert!(labels.contains(&format!("`{label}`")), "add a row for {name} with the label {label} to {PAGE}");
+            let is_listed = labels.split([',', '}']).any(|listed| listed == label);
+            assert!(is_listed, "add the label {label} of {name} to the page metrics");
         }
-        // rustdoc would print the two hyphens of an option as a dash.
-        generated += &format!("| `{name}` | {labels} | {kind} | {} |\n", with_options_as_code(meaning));
     }
-    if std::env::var_os("RAFTKV_REGENERATE").is_some() {
-        return std::fs::write(PAGE, generated).unwrap();
-    }
-    assert!(page == generated, "{PAGE} is out of date; run this test with RAFTKV_REGENERATE=1");
-}
-
-fn with_options_as_code(sentence: &str) -> String {
-    let mark = |word: &str| {
-        let bare = word.trim_end_matches(['.', ',']);
-        if bare.starts_with("--") { word.replace(bare, &format!("`{bare}`")) } else { word.to_string() }
-    };
-    Vec::from_iter(sentence.split(' ').map(mark)).join(" ")
+    assert!(listed.is_empty(), "the node lacks these metrics of the page: {listed:?}");
 }
 
 #[test]
