@@ -1,5 +1,7 @@
 //! Generates the end of the manual's page `messages` from the table of the crate `health`.
 
+use std::collections::BTreeMap;
+
 use raftkv::api::health::Severity;
 use raftkv_health::{Consequence, KindRow, ProblemKind};
 
@@ -10,14 +12,31 @@ const PAGE: &str = "src/manual/messages.md";
 const PROBLEMS: &str = "
 ### Problems
 
-Each problem fails `raftkv status --check` and `raftkv scrub`, unless the table says otherwise. A node counts its own problems in the
+Each problem fails `raftkv status --check` and `raftkv scrub`, unless the last table says otherwise. A node counts its own problems in the
 metric `raftkv_problems`. These problems are not in a node's own list:
 
 - The leader's `member list` shows `member_down` and `join_blocked`. In the metrics, `raftkv_peer_up` shows a member that is down.
-- Only `status --check` finds the problems from `unreachable` to `unchecked`. In the metrics, `raftkv_has_leader` shows a missing leader.
+- Only `status --check` finds `unreachable`, `no_leader`, `lagging`, `no_member`, `mixed_clusters` and `unchecked`. In the metrics,
+  `raftkv_has_leader` shows a missing leader.
 
-| code | severity | meaning | next step | further effects |
-|---|---|---|---|---|
+These problems have the severity `critical`:
+
+| code | meaning | next step |
+|---|---|---|
+";
+
+const WARNINGS: &str = "
+All other problems have the severity `warning`. Their field `next_step` and the live page say what to do.
+
+| code | meaning |
+|---|---|
+";
+
+const EFFECTS: &str = "
+Some problems have further effects:
+
+| effect | codes |
+|---|---|
 ";
 
 const NOTICES: &str = "
@@ -25,8 +44,8 @@ const NOTICES: &str = "
 
 A notice is no fault of a node. It fails no check and no probe, and does not count in `raftkv_problems`.
 
-| code | meaning | next step |
-|---|---|---|
+| code | meaning |
+|---|---|
 ";
 
 fn effect(consequence: &Consequence) -> &'static str {
@@ -42,20 +61,31 @@ fn effect(consequence: &Consequence) -> &'static str {
     }
 }
 
+/// One row for each effect, with the codes of the problems that have it.
+fn effect_rows() -> String {
+    let mut codes_by_effect: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for row in ProblemKind::ALL.iter().map(|kind| kind.row()).filter(|row| row.severity != Severity::Notice) {
+        for consequence in row.consequences {
+            codes_by_effect.entry(effect(consequence)).or_default().push(format!("`{}`", row.code));
+        }
+    }
+    String::from_iter(codes_by_effect.iter().map(|(effect, codes)| format!("| {effect} | {} |\n", codes.join(", "))))
+}
+
 #[test]
 fn the_list_of_problems_matches_the_code() {
-    let (mut problems, mut notices) = (PROBLEMS.to_string(), NOTICES.to_string());
-    for KindRow { code, severity, consequences, meaning, next_step, .. } in
-        ProblemKind::ALL.iter().map(|kind| kind.row())
-    {
-        if *severity == Severity::Notice {
-            notices += &format!("| `{code}` | {meaning} | {next_step} |\n");
-        } else {
-            let effects = Vec::from_iter(consequences.iter().map(effect)).join("; ");
-            problems += &format!("| `{code}` | {} | {meaning} | {next_step} | {effects} |\n", severity.as_str());
+    let [mut critical, mut warnings, mut notices] = [PROBLEMS, WARNINGS, NOTICES].map(String::from);
+    for KindRow { code, severity, meaning, next_step, .. } in ProblemKind::ALL.iter().map(|kind| kind.row()) {
+        match severity {
+            Severity::Critical => critical += &format!("| `{code}` | {meaning} | {next_step} |\n"),
+            Severity::Warning => warnings += &format!("| `{code}` | {meaning} |\n"),
+            Severity::Notice => notices += &format!("| `{code}` | {meaning} |\n"),
         }
     }
     let page = std::fs::read_to_string(PAGE).unwrap();
     let (written_by_hand, _) = page.split_once("\n### Problems\n").unwrap();
-    assert_checked_in(PAGE, [written_by_hand, &problems, &notices].concat().as_bytes());
+    assert_checked_in(
+        PAGE,
+        [written_by_hand, &critical, &warnings, EFFECTS, &effect_rows(), &notices].concat().as_bytes(),
+    );
 }
