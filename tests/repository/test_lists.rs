@@ -42,10 +42,9 @@ fn each_line_of_the_quick_tier_names_a_test() {
 
 /// A sceptic who repeats such a command would see it pass without any test.
 #[test]
-fn each_command_of_the_manuals_evidence_names_a_test_or_a_guard() {
-    let rows = rows(include_str!("../../src/manual/how-it-works.md"), "How raftkv is tested");
-    let commands =
-        Vec::from_iter(rows.iter().take_while(|row| row[0] != "subject").map(|row| row[2].trim_matches('`')));
+fn each_command_of_the_evidence_names_a_test_or_a_guard() {
+    let rows = rows(include_str!("../README.md"), "Evidence for each guarantee");
+    let commands = Vec::from_iter(rows.iter().map(|row| row[2].trim_matches('`')));
     assert!(commands.len() >= 10, "the table was not read: {commands:?}");
     for command in commands {
         let exists = match command.split(' ').collect::<Vec<_>>()[..] {
