@@ -38,6 +38,7 @@ use clap::Args;
 use failure::Failure;
 use flags::Flags;
 use flags::command_line::{self, NoStart};
+pub use flags::help::reference_section;
 use node_options::{OPTION_NAMES, word};
 use raftkv_auth::secrets::TokenRules;
 use raftkv_disk::{OwnerRights, Wanted};

@@ -85,7 +85,7 @@ pub fn reference_page() -> String {
     page += "\n## Shared options\n\nSeveral commands take these options, and name them in their sections.\n";
     page += &list(&explained.shared);
     page.extend(listed_commands(&program).flat_map(all_commands).map(|command| section(command, &explained)));
-    page
+    page + &crate::etcd::reference_section()
 }
 
 fn built_program() -> Command {

@@ -46,3 +46,15 @@ pub fn text() -> String {
     }
     text
 }
+
+/// The flags as a section of the full reference, in which `raftkv manual` finds each of them.
+pub fn reference_section() -> String {
+    let mut text = "\n## Flags and feature gates of raftkv etcd\n\n".to_string();
+    for (_, dashes, flags) in sections() {
+        for flag in flags {
+            let (effect, explanation) = describe(flag.effect);
+            text += &format!("- `{}`: {effect}: {explanation}.\n", spellings(dashes, flag).join("`, `"));
+        }
+    }
+    text
+}
