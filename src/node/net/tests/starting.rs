@@ -1,7 +1,8 @@
-//! Clients at a node that has not caught up since its start.
+//! Clients at a node that has not caught up since its start, or that lags behind a change of the prefix for Redis.
 
-use raftkv_api::access::{AccessMode, AccessReport, AccessStatus};
-use raftkv_api::{InstructionResult, RoutineResult};
+use raftkv_api::access::{AccessChange, AccessMode, AccessReport, AccessStatus};
+use raftkv_api::{Command, CommandKind, InstructionResult, Routine, RoutineResult};
+use raftkv_interthread::events::RedisMark;
 use raftkv_interthread::users::starting::{ask_for_redis_prefix, check_prefixes_known};
 
 use super::*;
@@ -71,6 +72,29 @@ fn a_node_without_its_snapshot_knows_the_homes_only_if_it_has_each_change_of_the
     };
     assert!(knows_homes(0));
     assert!(!knows_homes(1));
+}
+
+#[test]
+fn a_new_prefix_closes_only_the_connections_of_redis_with_open_requests() {
+    let (node, shared) = starting();
+    shared.served.publish_catching_up();
+    let (mut idle, mut waiting) = (node.connect(), node.connect());
+    idle.write(GET);
+    assert_that_the_get_runs(&node, &mut idle);
+    waiting.write(GET);
+    let (origin, _) = node.request();
+    assert_eq!(origin.redis_mark, RedisMark::EMPTY_PREFIX);
+
+    let change = Routine::new(AccessChange::SetRedisPrefix("r/".into()).into());
+    shared.served.write().store.apply(&Command::from(CommandKind::Routine(Arc::new(change))));
+    shared.served.publish_access(&shared.served.access());
+    node.send(ToNet::Reply { origin, ready: Moment::ZERO, reply: value(&"outside".into()) });
+    assert_eq!(waiting.rest_text(), "");
+
+    idle.write(GET);
+    let (origin, request) = node.request();
+    assert_eq!(request, Request::Get { key: "r/k".into(), revision: None });
+    assert_eq!(origin.redis_mark, RedisMark::from_prefix(b"r/"));
 }
 
 #[test]

@@ -117,6 +117,31 @@ fn a_leader_that_has_not_applied_its_users_logs_the_list_of_a_user_as_one_comman
 }
 
 #[test]
+fn a_leader_refuses_a_request_of_redis_only_if_its_keys_have_another_prefix() {
+    let mut rig = leader_at(limits::PEER_PROTOCOL_LEVEL);
+    change(&mut rig, AccessChange::SetRedisPrefix("new/".into()));
+    let outdated = [RedisMark::EMPTY_PREFIX, RedisMark::from_prefix(b"old/")];
+    let valid = [RedisMark::from_prefix(b"new/"), RedisMark::ANY_PREFIX, RedisMark::NONE];
+    for (redis_mark, id) in outdated.into_iter().chain(valid).zip(1..) {
+        let effects = rig.on_net(FromNet::Forwarded {
+            caller: Caller::ANONYMOUS,
+            from: node(2),
+            instance: instance(2),
+            id,
+            term: rig.replica.view().term,
+            request: put(),
+            is_interleaved: false,
+            redis_mark,
+        });
+        let refusal = effects.net.iter().find_map(|event| match event {
+            ToNet::ForwardReply { reply, .. } => code(reply),
+            _ => None,
+        });
+        assert_eq!(refusal, outdated.contains(&redis_mark).then_some(ErrorCode::Busy), "{redis_mark:?}");
+    }
+}
+
+#[test]
 fn authentication_needs_certified_peers_also_within_a_session() {
     let mut rig = leader_at(limits::PEER_PROTOCOL_LEVEL);
     change(&mut rig, add_user("root", &["root"]));
