@@ -41,6 +41,7 @@ pub(crate) enum ItemKey {
     User(String),
     Quota(Vec<u8>),
     SigningKey,
+    /// This item must stay the last one. A restore to an earlier moment compares the others without it.
     RedisPrefix,
 }
 

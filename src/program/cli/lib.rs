@@ -82,7 +82,7 @@ use coordination::{lease, lock, watch};
 use data_dir::{inspect, recover};
 pub use exit::Exit;
 #[doc(hidden)]
-pub use help::reference::{reference_page, short_reference_page};
+pub use help::reference::{full_reference, short_reference_page};
 use keys::{export, import, list, single, transaction};
 use raftkv_args::login::{self, SERVERS};
 #[doc(hidden)]

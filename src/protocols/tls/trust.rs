@@ -391,7 +391,7 @@ fn accepting(
         .expect("the provider has ciphers for these versions");
     let mut config =
         builder.with_client_cert_verifier(clients).with_cert_resolver(Arc::new(SingleCertAndKey::from(own.clone())));
-    // The client keeps the session ticket, so a session costs the node no memory.
+    // The client keeps the session ticket, so a session costs the node no memory. A ticket lasts 6 to 12 hours.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.ticketer = aws_lc_rs::Ticketer::new().expect("the system has random bytes");
     config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();

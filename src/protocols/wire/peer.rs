@@ -42,7 +42,7 @@ pub enum PeerFrame {
         request: Request,
         /// The request is a read that the leader answers at its place among the forwarded writes.
         is_interleaved: bool,
-        /// The client speaks Redis's protocol.
+        /// The number of the request's `RedisMark`. 0: the client speaks another protocol.
         redis_mark: u16,
     },
     ForwardReply {

@@ -20,7 +20,7 @@ const PASSWORD: &str = "Pq7password";
 
 /// Each command of the program that has no further commands below it, such as `put` and `user token add`.
 fn all_commands() -> BTreeSet<String> {
-    let reference = raftkv::cli::reference_page();
+    let reference = raftkv::cli::full_reference();
     let names = Vec::from_iter(reference.lines().filter_map(|line| line.strip_prefix("## raftkv ")));
     let is_group = |name: &str| names.iter().any(|other| other.starts_with(&format!("{name} ")));
     names.iter().filter(|name| !is_group(name)).map(|name| name.to_string()).collect()

@@ -74,7 +74,7 @@ pub fn short_reference_page() -> String {
 }
 
 /// The full reference, with the options and examples of each command.
-pub fn reference_page() -> String {
+pub fn full_reference() -> String {
     let program = built_program();
     let common = options_of_at_least(COMMON_COMMANDS_MIN, &program);
     let mut shared = options_of_at_least(SHARING_COMMANDS_MIN, &program);

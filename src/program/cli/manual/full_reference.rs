@@ -6,11 +6,11 @@ use std::sync::LazyLock;
 use raftkv_manual::{CURRENT_PAGES, Page};
 
 use super::section::Section;
-use crate::help::reference::reference_page;
+use crate::help::reference::full_reference;
 
 pub const REFERENCE: &str = "reference";
 
-static TEXT: LazyLock<String> = LazyLock::new(reference_page);
+static TEXT: LazyLock<String> = LazyLock::new(full_reference);
 static FULL_REFERENCE: LazyLock<Page> = LazyLock::new(|| Page { name: REFERENCE, text: TEXT.as_str() });
 
 /// The sections of all pages, with the full reference in the place of the short one.

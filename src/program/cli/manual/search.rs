@@ -55,7 +55,9 @@ fn options_named(phrase: &str, reference: &[Section]) -> Vec<Excerpt> {
     let mut options: Vec<(&Section, &str)> = Vec::new();
     for section in reference {
         let entries = section.own_text.lines().filter_map(|line| line.strip_prefix("- "));
-        for entry in entries.filter(|entry| entry.starts_with("`-")) {
+        // The entries of positional arguments begin with a bracket.
+        let is_option = |entry: &&str| entry.strip_prefix('`').is_some_and(|name| !name.starts_with(['<', '[']));
+        for entry in entries.filter(is_option) {
             if count_mentions(option_name(entry), phrase) > 0 && options.iter().all(|(_, known)| *known != entry) {
                 options.push((section, entry));
             }
@@ -178,6 +180,12 @@ mod tests {
     fn a_search_finds_an_option_that_only_the_help_explains() {
         let expected = "(from raftkv manual reference#raftkv-list)\n\n- raftkv list, `--reverse`: Begin with";
         assert!(output("--reverse").contains(expected), "{}", output("--reverse"));
+    }
+
+    #[test]
+    fn a_search_finds_a_feature_gate_of_etcd_without_the_other_flags() {
+        let found = output("LeaseCheckpoint");
+        assert!(found.contains("`LeaseCheckpoint`") && !found.contains("--data-dir"), "{found}");
     }
 
     #[test]

@@ -7,7 +7,7 @@
 //! | `command_line`, `variables`, `file` | the three sources |
 //! | `yaml` | reads a YAML document within bounds |
 //! | `checks` | the flags that stop the start or are ignored, and etcd's own validation |
-//! | `help` | the table as `--help` |
+//! | `help` | the table as `--help`, and as a section of the full reference |
 
 pub mod checks;
 pub mod command_line;

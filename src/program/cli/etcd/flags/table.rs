@@ -1,4 +1,4 @@
-//! Every flag of etcd 3.4 to 3.7, and its effect here. The parsers and `--help` follow this table.
+//! Every flag of etcd 3.4 to 3.7, and its effect here. The parsers, `--help` and the full reference follow this table.
 
 use Effect::{Applied, Ignored, RefusedWithoutData};
 
