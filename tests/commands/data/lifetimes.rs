@@ -102,6 +102,22 @@ fn the_export_of_a_large_backup_keeps_each_ttl_and_needs_no_temporary_file() {
 }
 
 #[test]
+fn a_backup_whose_ttls_seem_to_be_records_exports_no_key() {
+    /// The kinds in the header of a chunk, which begins at a block.
+    const AUXILIARY: [u8; 4] = 4_u32.to_be_bytes();
+    const RECORDS: [u8; 4] = 2_u32.to_be_bytes();
+    let site = Site::prepare(1).start(&[]);
+    site.succeed("raftkv put --ttl 1h code 1234; raftkv backup ./saved");
+    let path = site.path("saved");
+    let mut bytes = std::fs::read(&path).unwrap();
+    let chunk = bytes.chunks_mut(4096).find(|block| block.starts_with(&AUXILIARY)).unwrap();
+    chunk[..4].copy_from_slice(&RECORDS);
+    std::fs::write(&path, bytes).unwrap();
+    let (status, output) = site.shell("raftkv export --from saved");
+    assert!(status == 1 && output.contains("damaged") && !output.contains("PUT"), "{status}: {output}");
+}
+
+#[test]
 fn the_export_of_a_backup_counts_its_age_and_keeps_the_line_of_an_expired_key() {
     let site = Site::prepare(1).start(&[]);
     site.succeed("raftkv put --ttl 4s code 1234; raftkv backup ./saved");

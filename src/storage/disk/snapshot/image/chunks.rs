@@ -117,21 +117,31 @@ fn failure(at: u64, error: io::Error) -> ImageError {
 /// Returns the auxiliary state of an image, which follows its records, without reading those records. `read_at` fills a buffer from
 /// an offset. `None`: the image is damaged or unreadable; [`ImageChunks`] finds the cause.
 pub fn auxiliary_of_image(read_at: impl Fn(&mut [u8], u64) -> io::Result<()>) -> Option<Vec<AuxiliaryItems>> {
-    let (mut at, mut contents) = (BLOCK_BYTES, Vec::new());
+    let read = |(number, at, extent): (u32, u64, u64)| {
+        let mut chunk = vec![0; extent as usize];
+        read_at(&mut chunk, at).ok()?;
+        records_of_chunk(&chunk, number, |_| ()).ok()
+    };
+    let (mut at, mut contents, mut last_skipped) = (BLOCK_BYTES, Vec::new(), None);
     for number in 0..u32::MAX {
         let mut header = [0; CHUNK_HEADER_BYTES];
         read_at(&mut header, at).ok()?;
         let extent = chunk_extent(payload_bytes(&header).ok()?);
-        if !announces_records(&header) {
-            let mut chunk = vec![0; extent as usize];
-            read_at(&mut chunk, at).ok()?;
-            match records_of_chunk(&chunk, number, |_| ()).ok()? {
-                ChunkContent::Auxiliary(items) => contents.push(items),
-                ChunkContent::End { .. } => return Some(contents),
-                ChunkContent::About(_) | ChunkContent::Records => {}
-            }
-        }
+        let place = (number, at, extent);
         at += extent;
+        if announces_records(&header) {
+            last_skipped = Some(place);
+            continue;
+        }
+        // Damage can make an auxiliary chunk announce records. Such a chunk ends a run of skipped chunks.
+        if let Some(skipped) = last_skipped.take() {
+            read(skipped)?;
+        }
+        match read(place)? {
+            ChunkContent::Auxiliary(items) => contents.push(items),
+            ChunkContent::End { .. } => return Some(contents),
+            ChunkContent::About(_) | ChunkContent::Records => {}
+        }
     }
     None
 }
