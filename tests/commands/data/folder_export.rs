@@ -55,7 +55,8 @@ fn the_list_has_the_permissions_that_all_its_files_share() {
     };
     assert_eq!(mode_after("true", ""), "600\n");
     assert_eq!(mode_after("raftkv put c/new 3", "--mode 644"), "600\n");
-    assert_eq!(mode_after("chmod 755 out/a out/sub/b", ""), "644\n");
+    assert_eq!(mode_after("chmod 755 out/a out/sub/b", ""), "600\n", "only the owner reaches out/sub");
+    assert_eq!(mode_after("chmod 755 out/sub", ""), "644\n");
     assert_eq!(mode_after("raftkv put c/a 9", ""), "644\n");
     assert_eq!(mode_after("chmod 640 out/sub/b", "--mode 644"), "640\n");
     assert_eq!(mode_after("raftkv put c/private 4", ""), "600\n");

@@ -74,6 +74,11 @@ pub fn mode_for_group(status: &Stat, group: u32) -> u32 {
     mode & (!GROUP_BITS | others_as_group)
 }
 
+/// The mode that a file in this folder has at most for its users. Without the right to search the folder, they have no rights.
+pub fn mode_within(folder: &Stat, group: u32) -> u32 {
+    (mode_for_group(folder, group) & EXECUTE_BITS) * 0o7
+}
+
 /// The bits that all `modes` share, for a file that is no program and that its owner reads again. `None`: there is no mode.
 pub fn shared_mode(modes: impl Iterator<Item = u32>) -> Option<u32> {
     modes.reduce(|one, other| one & other).map(|shared| (shared & !EXECUTE_BITS) | OWNER_READ_BIT)

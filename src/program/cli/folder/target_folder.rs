@@ -119,13 +119,16 @@ impl TargetFolder {
         let mode_of = |path: &Vec<u8>| {
             let status =
                 self.open_parent(path).and_then(|parent| statat(parent, file_name(path), AtFlags::SYMLINK_NOFOLLOW));
-            match status {
+            let mode = match status {
                 Ok(status) if FileType::from_raw_mode(status.st_mode).is_file() => {
                     permissions::mode_for_group(&status, own.gid())
                 }
                 // The export has yet to create this file.
                 _ => self.new_mode.of_files(),
-            }
+            };
+            let folders =
+                parents(path).filter_map(|folder| statat(&self.folder, folder, AtFlags::SYMLINK_NOFOLLOW).ok());
+            folders.fold(mode, |mode, folder| mode & permissions::mode_within(&folder, own.gid()))
         };
         let mode = permissions::shared_mode(manifest.paths().map(mode_of)).unwrap_or(self.new_mode.of_files());
         if own.mode() & permissions::MODE_BITS != mode {
