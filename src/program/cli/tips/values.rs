@@ -4,6 +4,7 @@
 //! |---|---|
 //! | the word for `VALUE`, and the argument of an option for a value | it is one |
 //! | each word after these that the command does not take | the shell has split a value without quotes |
+//! | the part of the last word after `=`, if the line lacks its value | the user has written `KEY=VALUE` |
 //! | an unknown option, unless it has the form of a name and the line has its value | the value begins with a dash |
 //! | a refused argument of an option, if the line lacks its value | a variable was empty, so the option has taken the value |
 
@@ -36,6 +37,12 @@ pub fn without_values(arguments: &[String], refused: Option<&str>) -> Vec<String
         }
     }
     let lacks_value = value_index.is_some_and(|index| typed.word_positions.len() <= index);
+    if lacks_value
+        && let Some(&position) = typed.word_positions.last()
+        && let Some((key, _)) = arguments[position].split_once('=')
+    {
+        shown[position] = format!("{key}={HIDDEN}");
+    }
     for (position, argument) in arguments.iter().enumerate() {
         let is_unknown = typed.unknown_option_positions.contains(&position);
         let is_refused = lacks_value && refused == Some(argument);
