@@ -3,7 +3,7 @@
 //! A connection adds the prefix that its node has applied. A node that lags may not know of a change that the cluster has already
 //! acknowledged. Two rules keep its clients from the keys under the old prefix:
 //!
-//! - Each node that routes a request, and so also the leader, compares the mark with its own prefix, and refuses a mismatch.
+//! - The leader compares the mark with its own prefix, and refuses a mismatch. A new leader first applies the log of earlier terms.
 //! - A node answers a read only after it has caught up. If the prefix changes meanwhile, the connection closes without a reply.
 //!
 //! A home needs no mark, because a change of the home ends the user's credentials.
@@ -33,9 +33,14 @@ impl RedisMark {
         self != RedisMark::NONE
     }
 
+    #[inline]
+    pub fn depends_on_prefix(self) -> bool {
+        self > RedisMark::ANY_PREFIX
+    }
+
     /// Whether the request's keys have another prefix than the one of `current`.
     #[inline]
     pub fn is_outdated_by(self, current: RedisMark) -> bool {
-        self > RedisMark::ANY_PREFIX && self != current
+        self.depends_on_prefix() && self != current
     }
 }

@@ -28,14 +28,11 @@ impl Replica {
         self.pacer = BatchPacer::default();
         self.round_pacer = RoundPacer::default();
         self.keep_alives.follow_role(&self.turn.cluster);
-        let before = self.forwarder.replace_leader(&self.turn.cluster);
+        let before = self.forwarder.replace_leader(&self.turn);
         let view = self.turn.cluster.raft().view();
         if !self.turn.cluster.raft().is_handing_over() {
-            // The hand-over has ended. This node now accepts the forwarded requests that it has held, or refuses them
-            // for good. It routes them in their order, so that the peers get their replies in that order.
-            for HeldForward { recipient, term, request } in self.forwarder.take_held_forwards() {
-                self.on_forwarded(recipient, term, request, effects);
-            }
+            // The hand-over has ended. This node now accepts the forwarded requests that it has held, or refuses them for good.
+            self.route_held_forwards(effects);
         }
         if before == Some(self.turn.cluster.id()) && view.role != Role::Leader {
             // This node has led until now. The new leader could answer a client's later read before this node answers
@@ -51,6 +48,13 @@ impl Replica {
             notify_of_leader(&self.turn.state, self.membership.cluster_name(), &old, &address, effects);
         }
         self.forwarder.on_new_leader(&self.turn, (leader, view.term), effects);
+    }
+
+    /// Keeps their order, so that the peers get their replies in that order.
+    fn route_held_forwards(&mut self, effects: &mut Effects) {
+        for HeldForward { recipient, term, request } in self.forwarder.take_held_forwards() {
+            self.on_forwarded(recipient, term, request, effects);
+        }
     }
 
     /// Holds the requests that this node has accepted as the leader, if it has lost the lead since.
@@ -78,6 +82,10 @@ impl Replica {
     #[inline(always)]
     pub(super) fn maybe_release(&mut self, effects: &mut Effects) {
         self.follow_new_leader(effects);
+        if self.forwarder.has_learned_prefix(&self.turn) {
+            self.forwarder.on_prefix_learned();
+            self.route_held_forwards(effects);
+        }
         if self.forwarder.is_release_due() {
             self.admit_released(effects);
         }

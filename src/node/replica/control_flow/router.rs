@@ -80,11 +80,11 @@ impl Replica {
         deadline: Moment,
         effects: &mut Effects,
     ) {
-        if let Err(refusal) = self.access.check_redis_prefix(recipient) {
-            return effects.reply(recipient, self.turn.cluster.reply(Err(refusal)));
-        }
         match self.decide(arrival, recipient, &request) {
-            Decision::Serve => self.accept(recipient, request, effects),
+            Decision::Serve => match self.access.check_redis_prefix(recipient) {
+                Ok(()) => self.accept(recipient, request, effects),
+                Err(refusal) => effects.reply(recipient, self.turn.cluster.reply(Err(refusal))),
+            },
             Decision::ReadAsFollower => {
                 Step::Admitted.pass(format_args!("{recipient:?}"));
                 self.reads.add_as_follower(recipient, request);

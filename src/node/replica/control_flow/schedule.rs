@@ -65,7 +65,7 @@ impl Replica {
         if self.collects_writes_until().is_none() {
             proposer.plan_ticks(turn, &mut plan);
         }
-        forwarder.plan_ticks(turn.now, &mut plan);
+        forwarder.plan_ticks(turn, &mut plan);
         access.plan_ticks(&mut plan);
         refiller.plan_ticks(&mut plan);
         plan.tick_at(freer.step_at());

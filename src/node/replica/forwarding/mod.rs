@@ -49,13 +49,16 @@ pub struct Forwarder {
     pending: PendingForwards,
     /// Until this time, the leaders before this term may give back writes. `None`: no write at a former leader may be repeated.
     former_leaders: Option<(Term, Moment)>,
-    /// It holds requests of other nodes only while `served_by` names no leader, because only a change of `served_by` releases them.
+    /// It holds requests of other nodes only while `served_by` names no leader, or `may_lack_prefix` is set. Nothing else releases them.
     held: LeaderlessQueue,
     /// Requests in `held` may go on at the end of this turn.
     /// It stays set until a begun pass over `held` is complete.
     release_due: bool,
     /// The leader for which the waiting requests are prepared, and its term.
     served_by: (Term, Option<NodeId>),
+    /// This node leads, and its state may lack a change of the prefix for Redis that an earlier leader has acknowledged.
+    /// So it holds the requests that depend on that prefix, until it has applied an entry of its own term.
+    may_lack_prefix: bool,
     /// The address of the last known leader.
     leader_address: Option<Arc<str>>,
     request_timeout: Duration,
@@ -71,6 +74,7 @@ impl Forwarder {
             held: LeaderlessQueue::default(),
             release_due: false,
             served_by: (Term::ZERO, None),
+            may_lack_prefix: false,
             leader_address: None,
             request_timeout,
         }
@@ -144,7 +148,7 @@ impl Forwarder {
         }
     }
 
-    /// Holds a request of another node while this leader hands over.
+    /// Holds a request of another node while this leader hands over, or may lack the prefix for Redis.
     pub fn hold_forwarded(
         &mut self,
         state: &StateMachine,
@@ -178,7 +182,7 @@ impl Forwarder {
         }
     }
 
-    /// Removes the requests that other nodes have forwarded during a leadership transfer.
+    /// Removes the held requests of other nodes.
     pub fn take_held_forwards(&mut self) -> VecDeque<HeldForward> {
         self.held.take_forwards()
     }
@@ -189,8 +193,28 @@ impl Forwarder {
     }
 
     /// Notes the current leader, and returns the previous leader.
-    pub fn replace_leader(&mut self, cluster: &ClusterState) -> Option<NodeId> {
-        std::mem::replace(&mut self.served_by, cluster.raft().term_and_leader()).1
+    pub fn replace_leader(&mut self, TurnContext { cluster, state, .. }: &TurnContext) -> Option<NodeId> {
+        let (term, leader) = cluster.raft().term_and_leader();
+        self.may_lack_prefix = leader == Some(cluster.id()) && !state.has_applied_own_entry(cluster);
+        std::mem::replace(&mut self.served_by, (term, leader)).1
+    }
+
+    /// Whether the request must wait until this new leader knows the prefix for Redis.
+    #[inline]
+    pub fn awaits_prefix(&self, recipient: Recipient) -> bool {
+        self.may_lack_prefix && recipient.redis_mark().depends_on_prefix()
+    }
+
+    /// Whether [`Forwarder::on_prefix_learned`] is due.
+    #[inline]
+    pub fn has_learned_prefix(&self, turn: &TurnContext) -> bool {
+        self.may_lack_prefix && turn.state.has_applied_own_entry(&turn.cluster)
+    }
+
+    /// Releases the held requests of own clients. The caller routes those of other nodes.
+    pub fn on_prefix_learned(&mut self) {
+        self.may_lack_prefix = false;
+        self.release_held();
     }
 
     /// Notes the leader's address. Returns the previous address, if it differs.
@@ -247,10 +271,11 @@ impl Forwarder {
         self.held.begin_pass();
     }
 
-    /// If the turn had no time for some of the held requests, the next turn follows at once.
+    /// If the turn has left held requests that may go on, the next turn follows at once.
     #[inline]
-    pub fn plan_ticks(&self, now: Moment, plan: &mut TickPlan) {
-        plan.tick_at((self.release_due && !self.held.is_empty()).then_some(now));
+    pub fn plan_ticks(&self, turn: &TurnContext, plan: &mut TickPlan) {
+        let is_due = !self.held.is_empty() && (self.release_due || self.has_learned_prefix(turn));
+        plan.tick_at(is_due.then_some(turn.now));
     }
 
     /// Answers the requests that have waited too long, and tries the others again.
@@ -364,7 +389,8 @@ impl Forwarder {
             assert!(is_awaited, "a former leader may give back a write, but later writes do not wait for it");
         }
         let (count, leader) = (self.held.forward_count(), self.served_by.1);
-        assert!(count == 0 || leader.is_none(), "{count} requests of peers are held, although {leader:?} leads");
+        let may_hold = leader.is_none() || self.may_lack_prefix;
+        assert!(count == 0 || may_hold, "{count} requests of peers are held, although {leader:?} leads");
         assert!(self.release_due || !self.held.is_within_pass(), "a pass over the held requests has stopped halfway");
     }
 }

@@ -142,6 +142,44 @@ fn a_leader_refuses_a_request_of_redis_only_if_its_keys_have_another_prefix() {
 }
 
 #[test]
+fn a_new_leader_judges_the_prefix_of_redis_only_after_the_entries_of_earlier_terms() {
+    let mut rig = Rig::start(0);
+    rig.follow();
+    let change = CommandKind::Routine(Arc::new(Routine::new(AccessChange::SetRedisPrefix("new/".into()).into())));
+    rig.append(2, 2, (1, 1), vec![entry_of(2, change.into())], 1);
+    rig.win_term(3, [(2, false), (3, false)]);
+    let own_entry = rig.replica.view().last;
+
+    let redis_mark = RedisMark::EMPTY_PREFIX;
+    let forwarded = rig.on_net(FromNet::Forwarded {
+        caller: Caller::ANONYMOUS,
+        from: node(2),
+        instance: instance(2),
+        id: 7,
+        term: Term(3),
+        request: put(),
+        is_interleaved: false,
+        redis_mark,
+    });
+    let own = rig.on_net(FromNet::Request {
+        origin: Origin { redis_mark, ..Origin::single(CLIENT, 99) },
+        request: put(),
+        if_not_leading: IfNotLeading::Forward,
+        delivered_at: Moment::ZERO,
+    });
+    assert!(forwarded.raft.persists.is_empty() && own.raft.persists.is_empty(), "a write has entered the log");
+
+    for voter in [2, 3] {
+        rig.receive(voter, 3, Body::AppendAccepted { matched: own_entry, round: 0 });
+    }
+    assert_eq!(rig.replica.plan_ticks().extra_tick_at, Some(rig.now));
+    let effects = rig.tick();
+    assert_eq!(codes(&effects), [Some(ErrorCode::Busy)]);
+    let is_refusal = |event: &ToNet| matches!(event, ToNet::ForwardReply { id: 7, reply, .. } if code(reply) == Some(ErrorCode::Busy));
+    assert!(effects.net.iter().any(is_refusal), "{effects:?}");
+}
+
+#[test]
 fn authentication_needs_certified_peers_also_within_a_session() {
     let mut rig = leader_at(limits::PEER_PROTOCOL_LEVEL);
     change(&mut rig, add_user("root", &["root"]));

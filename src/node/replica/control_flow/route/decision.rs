@@ -26,6 +26,7 @@
 //! | the request could overtake an earlier request | move the earlier request on first, or hold |
 //! | this node is no member, or leads without a state | refuse |
 //! | no leader is known, the leader hands over, or the link for forwarding is down | hold |
+//! | this new leader may lack the prefix of a request of Redis; the same holds for a peer's request | hold |
 //!
 //! # A request that a peer has forwarded
 //!
@@ -80,7 +81,7 @@ pub enum Decision<'a> {
     Forward(NodeId),
     /// The request of an own client waits until a leader is reachable, and its predecessors have gone on.
     Hold,
-    /// The request of a peer waits for the end of this leader's hand-over.
+    /// The request of a peer waits for the end of this leader's hand-over, or until this leader knows the prefix for Redis.
     HoldForPeer(Term),
     Refuse(Reply),
 
@@ -152,7 +153,7 @@ impl<'a> RoutingFacts<'_, 'a> {
         } else if cluster.lacks_snapshot() {
             Decision::Refuse(no_leader_reply(self.turn))
         } else if cluster.raft().role() == Role::Leader && (is_for_this_term || mutant(Guard::ForwardInItsTerm)) {
-            Decision::Serve
+            if self.forwarder.awaits_prefix(self.recipient) { Decision::HoldForPeer(term) } else { Decision::Serve }
         } else {
             // In a later term, the request could take effect after newer requests of the same client.
             Decision::Refuse(reply::forwarded_too_late(cluster.leader()))
@@ -280,7 +281,7 @@ impl<'a> RoutingFacts<'_, 'a> {
         // A leader that hands over names no leader, so it holds the request for its successor.
         let Some(leader) = cluster.leader() else { return Decision::Hold };
         if cluster.raft().role() == Role::Leader {
-            return Decision::Serve;
+            return if self.forwarder.awaits_prefix(self.recipient) { Decision::Hold } else { Decision::Serve };
         }
         match if_not_leading.view() {
             IfNotLeadingView::Forward if cluster.peers().has_no_link(leader.id) => Decision::Hold,
