@@ -72,6 +72,7 @@ fn no_usage_error_shows_a_value_in_a_pipe() {
         ("put -- k $V $V", "put quotes around"),
         ("put k --ttl $V", "for '--ttl <TIME>'"),
         ("put k=$V", "raftkv put k=..."),
+        ("set a=$V b=$V", "raftkv put a=..."),
         ("put k $V --if-not-exists", "'--if-not-exists'"),
         ("put k $V EX 5", "use: raftkv put --ttl 5s k <...>"),
         ("put k $V --endpoints a", "use: raftkv put k <...> --server a"),

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | the word for `VALUE`, and the argument of an option for a value | it is one |
 //! | each word after these that the command does not take | the shell has split a value without quotes |
-//! | the part of the last word after `=`, if the line lacks its value | the user has written `KEY=VALUE` |
+//! | the part after `=` in the word before `VALUE` | the user has written `KEY=VALUE` |
 //! | an unknown option, unless it has the form of a name and the line has its value | the value begins with a dash |
 //! | a refused argument of an option, if the line lacks its value | a variable was empty, so the option has taken the value |
 
@@ -37,8 +37,7 @@ pub fn without_values(arguments: &[String], refused: Option<&str>) -> Vec<String
         }
     }
     let lacks_value = value_index.is_some_and(|index| typed.word_positions.len() <= index);
-    if lacks_value
-        && let Some(&position) = typed.word_positions.last()
+    if let Some(&position) = value_index.and_then(|index| typed.word_positions.get(index - 1))
         && let Some((key, _)) = arguments[position].split_once('=')
     {
         shown[position] = format!("{key}={HIDDEN}");
