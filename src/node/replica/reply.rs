@@ -11,6 +11,8 @@ use raftkv_kv::{CommandResult, SessionRefusal};
 use crate::reads::ConfirmedBy;
 use crate::writes::range_deletes;
 
+pub const LOG_NOT_APPLIED: &str = "the new leader has not applied its log yet";
+
 /// Joins the results of a list's writes into one reply.
 ///
 /// The leader splits a list into several commands only while the cluster has no users and no quotas. But the first user

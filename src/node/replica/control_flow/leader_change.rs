@@ -52,7 +52,7 @@ impl Replica {
 
     /// Keeps their order, so that the peers get their replies in that order.
     fn route_held_forwards(&mut self, effects: &mut Effects) {
-        for HeldForward { recipient, term, request } in self.forwarder.take_held_forwards() {
+        for HeldForward { recipient, term, request, .. } in self.forwarder.take_held_forwards() {
             self.on_forwarded(recipient, term, request, effects);
         }
     }
@@ -71,7 +71,7 @@ impl Replica {
         for (recipient, request) in stale {
             if matches!(recipient, Recipient::Peer { .. }) && self.turn.cluster.raft().is_handing_over() {
                 // Earlier writes of its connection may still wait for their commit. A peer of version 0.3.5 would give the request up then.
-                self.forwarder.hold_forwarded(&self.turn.state, recipient, term, request, effects);
+                self.forwarder.hold_forwarded(&self.turn, recipient, term, request, effects);
             } else {
                 self.forwarder.hold_or_return(&self.turn, recipient, request, effects);
             }

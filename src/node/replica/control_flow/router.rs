@@ -93,9 +93,7 @@ impl Replica {
                 self.forwarder.forward((leader, self.turn.cluster.term()), recipient, request, deadline, effects)
             }
             Decision::Hold => self.forwarder.hold(&self.turn, recipient, request, deadline, effects),
-            Decision::HoldForPeer(term) => {
-                self.forwarder.hold_forwarded(&self.turn.state, recipient, term, request, effects)
-            }
+            Decision::HoldForPeer(term) => self.forwarder.hold_forwarded(&self.turn, recipient, term, request, effects),
             Decision::Refuse(refusal) => effects.reply(recipient, refusal),
             Decision::JoinTransfer(to) => self.join_transfer(recipient, to, effects),
             Decision::LogInUnconfirmed(credentials) => self.serve_unconfirmed_login(recipient, credentials, effects),

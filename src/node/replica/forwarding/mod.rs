@@ -31,14 +31,13 @@ use raftkv_base::{Moment, NodeId, Random, Term};
 use raftkv_interthread::events::ToNet;
 
 use crate::cluster::ClusterState;
-use crate::cluster::availability::{expects_leader, no_leader_reply};
+use crate::cluster::availability::{expects_leader, no_leader_reply, why_term_uncommitted};
 use crate::context::TurnContext;
 use crate::effects::{Effects, Recipient};
 use crate::forwarding::pending::{PendingForward, PendingForwards};
 use crate::forwarding::queue::{HeldForward, HeldRequest, LeaderlessQueue};
 use crate::limits::LEADER_AWAITED_MAX;
-use crate::reply;
-use crate::state_machine::StateMachine;
+use crate::reply::{self, LOG_NOT_APPLIED};
 use crate::tick_plan::TickPlan;
 
 /// How long later writes of a connection wait for a former leader's replies.
@@ -140,7 +139,7 @@ impl Forwarder {
         deadline: Moment,
         effects: &mut Effects,
     ) {
-        if recipient.waits_for_leader() && expects_leader(turn) && turn.now < deadline {
+        if recipient.waits_for_leader() && (self.may_lack_prefix || expects_leader(turn)) && turn.now < deadline {
             let until = deadline.min(turn.now + LEADER_AWAITED_MAX);
             self.held.add(HeldRequest { recipient, request, deadline, until });
         } else {
@@ -151,16 +150,18 @@ impl Forwarder {
     /// Holds a request of another node while this leader hands over, or may lack the prefix for Redis.
     pub fn hold_forwarded(
         &mut self,
-        state: &StateMachine,
+        turn: &TurnContext,
         recipient: Recipient,
         term: Term,
         request: Request,
         effects: &mut Effects,
     ) {
         if self.held.has_capacity(&request) {
-            self.held.add_forward(HeldForward { recipient, term, request });
+            // The other node should still wait for the refusal.
+            let until = turn.now + self.request_timeout / 2;
+            self.held.add_forward(HeldForward { recipient, term, request, until });
         } else {
-            state.shared().refusals.count(CapacityLimit::Queues);
+            turn.state.shared().refusals.count(CapacityLimit::Queues);
             let reply = reply::busy("too many requests wait for the next leader", None);
             effects.reply(recipient, reply);
         }
@@ -290,6 +291,12 @@ impl Forwarder {
         for held in self.held.take_expired(turn.now) {
             effects.reply(held.recipient, unreachable_leader_reply(turn));
         }
+        // A hand-over ends by itself, but a new leader can wait long for its first commit.
+        while self.may_lack_prefix
+            && let Some(held) = self.held.take_expired_forward(turn.now)
+        {
+            effects.reply(held.recipient, unreachable_leader_reply(turn));
+        }
         let leader = turn.cluster.raft().term_and_leader().1;
         let may_forward = leader.is_some_and(|leader| !turn.cluster.peers().has_no_link(leader));
         self.release_due |= may_forward || !expects_leader(turn);
@@ -398,6 +405,10 @@ impl Forwarder {
 fn unreachable_leader_reply(turn: &TurnContext) -> Reply {
     match turn.cluster.leader() {
         Some(leader) if leader.id != turn.cluster.id() => reply::leader_unreachable(turn.cluster.id(), leader),
+        Some(leader) if !turn.state.has_applied_own_entry(&turn.cluster) => {
+            let why = why_term_uncommitted(turn).map_or(LOG_NOT_APPLIED.to_string(), |problem| problem.to_string());
+            reply::busy(&format!("nothing was done: {why}"), Some(leader))
+        }
         _ => no_leader_reply(turn),
     }
 }

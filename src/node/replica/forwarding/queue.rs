@@ -37,6 +37,8 @@ pub struct HeldForward {
     pub recipient: Recipient,
     pub term: Term,
     pub request: Request,
+    /// The request does not wait here any longer. These times ascend in the queue.
+    pub until: Moment,
 }
 
 #[derive(Debug, Default)]
@@ -75,6 +77,13 @@ impl LeaderlessQueue {
     pub fn take_forwards(&mut self) -> VecDeque<HeldForward> {
         self.forwards_bytes = 0;
         std::mem::take(&mut self.forwards)
+    }
+
+    /// Removes the oldest request of another node, if its time is over.
+    pub fn take_expired_forward(&mut self, now: Moment) -> Option<HeldForward> {
+        let held = self.forwards.pop_front_if(|held| held.until <= now)?;
+        self.forwards_bytes -= held.request.describe().memory_bytes();
+        Some(held)
     }
 
     /// Removes some requests in their order, so that a turn stays short. No requests: the pass over all of them is complete.
@@ -201,7 +210,7 @@ mod tests {
     fn requests_of_other_nodes_have_a_limit() {
         let mut waiting = LeaderlessQueue::default();
         let write = || Request::Write(Operation::Put { key: "k".into(), value: vec![0; 1 << 20].into() });
-        let forward = || HeldForward { recipient: client(1, 1), term: Term(1), request: write() };
+        let forward = || HeldForward { recipient: client(1, 1), term: Term(1), request: write(), until: Moment::ZERO };
         while waiting.has_capacity(&write()) {
             waiting.add_forward(forward());
         }

@@ -141,15 +141,14 @@ fn a_leader_refuses_a_request_of_redis_only_if_its_keys_have_another_prefix() {
     }
 }
 
-#[test]
-fn a_new_leader_judges_the_prefix_of_redis_only_after_the_entries_of_earlier_terms() {
+/// A new leader whose last entry before its term sets a prefix for Redis. It has got two writes with the former prefix: one of its own
+/// client, and one from node 2.
+fn new_leader_with_writes_of_redis() -> Rig {
     let mut rig = Rig::start(0);
     rig.follow();
     let change = CommandKind::Routine(Arc::new(Routine::new(AccessChange::SetRedisPrefix("new/".into()).into())));
     rig.append(2, 2, (1, 1), vec![entry_of(2, change.into())], 1);
     rig.win_term(3, [(2, false), (3, false)]);
-    let own_entry = rig.replica.view().last;
-
     let redis_mark = RedisMark::EMPTY_PREFIX;
     let forwarded = rig.on_net(FromNet::Forwarded {
         caller: Caller::ANONYMOUS,
@@ -168,15 +167,47 @@ fn a_new_leader_judges_the_prefix_of_redis_only_after_the_entries_of_earlier_ter
         delivered_at: Moment::ZERO,
     });
     assert!(forwarded.raft.persists.is_empty() && own.raft.persists.is_empty(), "a write has entered the log");
+    rig
+}
 
+/// The errors for own clients and for other nodes.
+fn refusals(effects: Effects) -> impl Iterator<Item = raftkv_api::Error> {
+    effects.net.into_iter().filter_map(|event| match event {
+        ToNet::Reply { reply, .. } | ToNet::ForwardReply { reply, .. } => reply.result.err(),
+        _ => None,
+    })
+}
+
+fn assert_that_both_writes_are_busy(refusals: &[raftkv_api::Error], cause: &str) {
+    let is_right = |error: &raftkv_api::Error| error.code == ErrorCode::Busy && error.message.contains(cause);
+    assert!(refusals.len() == 2 && refusals.iter().all(is_right), "{refusals:?}");
+}
+
+#[test]
+fn a_new_leader_judges_the_prefix_of_redis_only_after_the_entries_of_earlier_terms() {
+    let mut rig = new_leader_with_writes_of_redis();
+    let matched = rig.replica.view().last;
     for voter in [2, 3] {
-        rig.receive(voter, 3, Body::AppendAccepted { matched: own_entry, round: 0 });
+        rig.receive(voter, 3, Body::AppendAccepted { matched, round: 0 });
     }
     assert_eq!(rig.replica.plan_ticks().extra_tick_at, Some(rig.now));
-    let effects = rig.tick();
-    assert_eq!(codes(&effects), [Some(ErrorCode::Busy)]);
-    let is_refusal = |event: &ToNet| matches!(event, ToNet::ForwardReply { id: 7, reply, .. } if code(reply) == Some(ErrorCode::Busy));
-    assert!(effects.net.iter().any(is_refusal), "{effects:?}");
+    assert_that_both_writes_are_busy(&Vec::from_iter(refusals(rig.tick())), "has just changed");
+}
+
+#[test]
+fn a_new_leader_that_commits_nothing_refuses_the_held_requests_of_redis_with_the_cause() {
+    let mut rig = new_leader_with_writes_of_redis();
+    let (end, mut refused) = (rig.now + 2 * limits::REQUEST_TIMEOUT, Vec::new());
+    while rig.now < end {
+        rig.now = rig.now + limits::HEARTBEAT_INTERVAL;
+        refused.extend(refusals(rig.tick()));
+        for voter in [2, 3] {
+            let (space, memory) = (raftkv_base::Space::Plenty, raftkv_base::Space::Plenty);
+            let alive = Body::HeartbeatReply { round: 0, digest: None, space, promise_ms: 0, memory };
+            refused.extend(refusals(rig.receive(voter, 3, alive)));
+        }
+    }
+    assert_that_both_writes_are_busy(&refused, "has not applied its log yet");
 }
 
 #[test]

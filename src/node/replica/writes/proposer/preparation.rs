@@ -32,12 +32,10 @@ use crate::cluster::levels::{all_know_level, level_in_log, maybe_raise_level, wh
 use crate::context::TurnContext;
 use crate::effects::Effects;
 use crate::limits::LEADER_AWAITED_MAX;
-use crate::reply;
+use crate::reply::{self, LOG_NOT_APPLIED};
 use crate::writes::proposal::Proposal;
 use crate::writes::proposer::Proposer;
 use crate::writes::range_deletes::{self, LARGE_RANGE_DELETES_LEVEL};
-
-const LOG_NOT_APPLIED: &str = "the new leader has not applied its log yet";
 
 impl Proposer {
     /// Checks that all members can apply the queued commands, as the table above says, and gives them their ids.
