@@ -27,9 +27,16 @@ pub enum Purpose {
 }
 
 /// Whether `text` is UTF-8, and a reader sees all its characters.
+#[inline]
 pub fn is_seen_whole(text: &[u8], purpose: Purpose) -> bool {
+    is_printable_ascii(text) || is_seen_unicode(text, purpose)
+}
+
+/// A function of its own, so that ASCII does not pay for its stack frame.
+#[inline(never)]
+fn is_seen_unicode(text: &[u8], purpose: Purpose) -> bool {
     let is_seen = |text: &str| characters(text, purpose).all(|(_, seen)| seen);
-    is_printable_ascii(text) || (!text.is_ascii() && str::from_utf8(text).is_ok_and(is_seen))
+    !text.is_ascii() && str::from_utf8(text).is_ok_and(is_seen)
 }
 
 /// Whether `text` has only spaces and visible ASCII characters, as most keys and values do.
@@ -48,10 +55,10 @@ pub fn is_graphic_ascii(text: &[u8]) -> bool {
 #[inline(never)]
 fn is_ascii_from<const LOWEST: u8>(text: &[u8]) -> bool {
     const EACH_BYTE: u64 = u64::from_ne_bytes([1; 8]);
-    // A byte outside the range sets its highest bit in one of the three terms. Only such a byte carries into its neighbour.
+    // A byte outside the range sets its highest bit in the sum or in the difference. Only such a byte carries into its neighbour.
     let outside = |bytes: &[u8; 8]| {
         let bytes = u64::from_ne_bytes(*bytes);
-        bytes | bytes.wrapping_add(EACH_BYTE) | bytes.wrapping_sub(EACH_BYTE * u64::from(LOWEST))
+        bytes.wrapping_add(EACH_BYTE) | bytes.wrapping_sub(EACH_BYTE * u64::from(LOWEST))
     };
     let Some(last) = text.last_chunk() else { return text.iter().all(|byte| (LOWEST..=b'~').contains(byte)) };
     text.as_chunks().0.iter().fold(outside(last), |bits, bytes| bits | outside(bytes)) & (EACH_BYTE << 7) == 0
