@@ -136,7 +136,7 @@ pub mod base {
     #[doc(inline)]
     pub use raftkv_base::{LeaseId, LogIndex, NodeId, Revision, Role, SessionId, Stage, Term};
     #[doc(hidden)]
-    pub use {raftkv_api as api, raftkv_api::*, raftkv_base::*};
+    pub use {raftkv_api::*, raftkv_base::*};
 }
 
 #[doc(inline)]

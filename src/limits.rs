@@ -44,8 +44,6 @@ mod wire;
 #[path = "node/workers/limits.rs"]
 mod workers;
 
-use std::time::Duration;
-
 pub use api::*;
 pub use cli::*;
 pub use client::*;
@@ -63,13 +61,3 @@ pub use tls::*;
 pub use watch::*;
 pub use wire::*;
 pub use workers::*;
-
-// No node uses the following constants. They stay for the programs that name them.
-#[doc(hidden)]
-pub const TURN_POLLS_MAX: usize = 256;
-#[doc(hidden)]
-pub const TURN_POLL_VISITS_MAX: usize = 4 * SCAN_VISITS_MAX;
-#[doc(hidden)]
-pub const POLL_COMPANY_CELLS: usize = 4096;
-#[doc(hidden)]
-pub const IMAGE_IDLE_MAX: Duration = Duration::from_secs(60);

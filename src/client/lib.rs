@@ -57,7 +57,7 @@
 // | `cluster_status`, `operating`, `snapshot` | the calls for operators |
 // | `image`, `following`, `sources` | the readers for backups |
 // | `error_policy` | the reaction of lasting commands to a failed call |
-// | `limits`, `released_names` | the constants and aliases that released versions have exported |
+// | `limits` | the limits of this crate |
 
 mod addresses;
 mod batch;
@@ -92,7 +92,6 @@ mod pages;
 mod pipeline;
 mod race;
 mod rate;
-mod released_names;
 mod retry;
 mod script_writer;
 mod session;
@@ -126,8 +125,6 @@ pub use login::CredentialsSource;
 pub use pages::{Page, Pages};
 pub use pipeline::Pipeline;
 pub use raftkv_api::Credentials;
-#[doc(hidden)]
-pub use released_names::*;
 #[doc(hidden)]
 pub use script_writer::ScriptWriter;
 pub use settings::ClientSettings;

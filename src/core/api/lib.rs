@@ -14,7 +14,6 @@
 // | `monitoring` | the reports of a node for its operator |
 // | `protobuf`, `encoding` | the messages of the wire and of the log; values as bytes and as text |
 // | `limits`, `prefetch` | the limits of this crate; a hint to the processor |
-// | `released_names` | the former names of some items |
 // | `testing` | random values for tests |
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
@@ -33,7 +32,6 @@ mod monitoring;
 pub mod prefetch;
 #[doc(hidden)]
 pub mod protobuf;
-mod released_names;
 mod requests;
 #[cfg(any(test, feature = "testing"))]
 #[doc(hidden)]
@@ -63,8 +61,6 @@ pub use monitoring::slow::{
 pub use monitoring::timeline::{
     Batch, Span, SpanKind, TIMELINE_SPANS_MAX, TRACE_TIMELINES_MAX, Timeline, TraceCommand,
 };
-#[doc(hidden)]
-pub use released_names::*;
 pub use requests::check::check_key;
 #[doc(hidden)]
 pub use requests::check::{

@@ -59,9 +59,6 @@ pub const REDIS_ENVELOPE_VERSION: u32 = 9;
 pub const REDIS_PREFIX_ENVELOPE_VERSION: u32 = 10;
 /// The version that a query about the past counts as. Such a routine only reads, so no entry needs this version.
 pub const PAST_QUERIES_ENVELOPE_VERSION: u32 = 11;
-/// The released name of [`PAST_QUERIES_ENVELOPE_VERSION`].
-#[doc(hidden)]
-pub const LABELS_ENVELOPE_VERSION: u32 = PAST_QUERIES_ENVELOPE_VERSION;
 /// Version of an envelope with a part of a list of keys to delete.
 pub const KEY_LISTS_ENVELOPE_VERSION: u32 = 12;
 /// Version of an envelope with a routine that compares large ranges.
@@ -86,9 +83,6 @@ pub const PEER_PROTOCOL_LEVEL: u32 = 22;
 /// The first level with ReadIndex requests, with which a node asks its leader how far to apply the log. A node
 /// sends no such request to a leader of a lower level, because an unknown message would break the link.
 pub const READ_INDEX_LEVEL: u32 = 2;
-/// The released name of [`READ_INDEX_LEVEL`].
-#[doc(hidden)]
-pub const READ_QUESTIONS_LEVEL: u32 = READ_INDEX_LEVEL;
 /// The first level with lists of writes. A node does not forward a list to a leader of a lower level: it refuses the
 /// list with `bad_frame`, and the client sends the writes one by one.
 pub const WRITE_LISTS_LEVEL: u32 = 3;
@@ -108,9 +102,6 @@ pub const RETIRED_IDS_LEVEL: u32 = 8;
 pub const ROUTINES_LEVEL: u32 = 8;
 /// The first level at which nodes forward write groups.
 pub const WRITE_GROUPS_LEVEL: u32 = 9;
-/// The released name of [`WRITE_GROUPS_LEVEL`].
-#[doc(hidden)]
-pub const RUNS_LEVEL: u32 = WRITE_GROUPS_LEVEL;
 /// The first level with routines in sessions.
 pub const NUMBERED_ROUTINES_LEVEL: u32 = 9;
 /// The first level with all that etcd's clients need: values of 1.5 MiB, deletes of any range, and the leases of past versions.
@@ -122,9 +113,6 @@ pub const ACCESS_LEVEL: u32 = 11;
 pub const REDIS_LEVEL: u32 = 12;
 /// The first level whose history has the date and the author of each change, and the deadlines of past versions.
 pub const CHANGE_METADATA_LEVEL: u32 = 13;
-/// The released name of [`CHANGE_METADATA_LEVEL`].
-#[doc(hidden)]
-pub const LABELS_LEVEL: u32 = CHANGE_METADATA_LEVEL;
 /// The first level that deletes a long list of keys at one revision.
 pub const KEY_LISTS_LEVEL: u32 = 14;
 /// The first level at which nodes tell each other how many subscribers they have.

@@ -10,15 +10,9 @@ pub const LEASE_ROUNDS_MAX: usize = 32;
 /// How often a node asks its leader how far to apply for the same reads, once per heartbeat interval. Reached: the
 /// reads fail with `no_leader`.
 pub const READ_INDEX_ATTEMPTS_MAX: u32 = 64;
-/// The released name of [`READ_INDEX_ATTEMPTS_MAX`].
-#[doc(hidden)]
-pub const READ_QUESTION_ASKS_MAX: u32 = READ_INDEX_ATTEMPTS_MAX;
 /// The longest time for which a node waits because it has learned that others are often late. Longer: another leader is
 /// elected although the old one may still work.
 pub const ADAPTIVE_TIMEOUT_MAX: Duration = Duration::from_secs(2);
-/// The released name of [`ADAPTIVE_TIMEOUT_MAX`].
-#[doc(hidden)]
-pub const PATIENCE_MAX: Duration = ADAPTIVE_TIMEOUT_MAX;
 /// After the connection to the leader broke, each node leaves the first attempt to the nodes with lower ids for this long
 /// each. Without it, all nodes would campaign in the same moment, and none would get a majority.
 pub const CAMPAIGN_STAGGER: Duration = Duration::from_millis(10);

@@ -172,11 +172,3 @@ impl NetConfig {
         self.split_tls.iter().flat_map(|split| &split.peers).chain(&self.tls)
     }
 }
-
-// The names in the released versions.
-#[doc(hidden)]
-pub type Session = RequestPipeline;
-#[doc(hidden)]
-pub type Conversation = RequestPipeline;
-#[doc(hidden)]
-pub type Memory = MemoryPressure;

@@ -110,11 +110,3 @@ pub const RIVAL_SILENCE_MAX: Duration = Duration::from_secs(30);
 /// request rate of a single client by 1.2 to 1.4, but would lower the rate of 64 clients by 10 %.
 pub const SPIN_EVENTS_MAX: usize = 4;
 pub const SPIN_PEER_BYTES_MAX: usize = 2 * 1024;
-
-// The names in the released versions.
-#[doc(hidden)]
-pub const STRANGER_DEADLINE: Duration = UNAUTHENTICATED_DEADLINE;
-#[doc(hidden)]
-pub const STRANGER_BYTES_MAX: usize = UNAUTHENTICATED_BYTES_MAX;
-#[doc(hidden)]
-pub const STRANGER_SHARES: usize = UNAUTHENTICATED_SHARES;

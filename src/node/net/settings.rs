@@ -57,39 +57,6 @@ pub enum MemoryPressure {
     Critical,
 }
 
-/// The names of the variants in the released versions, where [`NetLimits::memory`] returns them.
-#[doc(hidden)]
-#[allow(non_upper_case_globals)]
-impl MemoryPressure {
-    pub const Free: MemoryPressure = MemoryPressure::Low;
-    pub const Scarce: MemoryPressure = MemoryPressure::High;
-    pub const Short: MemoryPressure = MemoryPressure::Critical;
-}
-
-/// The thresholds of the released versions, for the programs that call these functions. The node uses [`crate::PortMemory`].
-#[doc(hidden)]
-impl NetLimits {
-    pub fn memory(&self, buffered_bytes: usize) -> MemoryPressure {
-        match buffered_bytes {
-            bytes if bytes < self.scarce_from_bytes() => MemoryPressure::Low,
-            bytes if bytes < self.critical_from_bytes() => MemoryPressure::High,
-            _ => MemoryPressure::Critical,
-        }
-    }
-
-    pub fn scarce_from_bytes(&self) -> usize {
-        self.buffered_bytes_max / 4 * 3
-    }
-
-    fn critical_from_bytes(&self) -> usize {
-        self.buffered_bytes_max / 8 * 7
-    }
-
-    pub fn not_read_from_bytes(&self, bytes: usize) -> usize {
-        if bytes <= limits::SMALL_CLIENT_BYTES { self.buffered_bytes_max } else { self.scarce_from_bytes() }
-    }
-}
-
 impl Default for NetLimits {
     fn default() -> NetLimits {
         NetLimits {

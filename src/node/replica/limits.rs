@@ -8,12 +8,6 @@ pub const TICK_TRIMS_MAX: usize = 4;
 /// last timestamp. Within the bounds, the interval is an eighth of the time until the next expiry.
 pub const TIMESTAMP_INTERVAL_MIN: Duration = Duration::from_millis(250);
 pub const TIMESTAMP_INTERVAL_MAX: Duration = Duration::from_secs(10);
-/// The released name of `TIMESTAMP_INTERVAL_MIN`.
-#[doc(hidden)]
-pub const STAMP_INTERVAL_MIN: Duration = TIMESTAMP_INTERVAL_MIN;
-/// The released name of `TIMESTAMP_INTERVAL_MAX`.
-#[doc(hidden)]
-pub const STAMP_INTERVAL_MAX: Duration = TIMESTAMP_INTERVAL_MAX;
 /// The memory of all sets of watches in one node. Reached: a request that adds more gets `busy`.
 pub const WATCH_SETS_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// On a small node, the sets get only this share of its limit on the data, but at least `WATCH_SETS_BYTES_MIN`.

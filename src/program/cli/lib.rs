@@ -84,13 +84,12 @@ pub use exit::Exit;
 #[doc(hidden)]
 pub use help::reference::{full_reference, short_reference_page};
 use keys::{export, import, list, single, transaction};
+#[doc(hidden)]
+pub use node::config;
 use raftkv_args::login::{self, SERVERS};
+use raftkv_base::limits::DATA_FORMAT_VERSION;
 #[doc(hidden)]
 pub use raftkv_workers::host::allocator::set_allocator_purge;
-// The released versions had these paths.
-pub use node::{args as node_args, config};
-pub use raftkv_args::{addresses as peers, tls as tls_args};
-use raftkv_base::limits::DATA_FORMAT_VERSION;
 
 /// The commit that the program was built from. [`main()`] sets it.
 static COMMIT: OnceLock<&'static str> = OnceLock::new();
@@ -122,7 +121,7 @@ struct Arguments {
 
 #[derive(Subcommand, Debug)]
 enum Command {
-    Node(Box<node_args::NodeArgs>),
+    Node(Box<node::args::NodeArgs>),
     Etcd(etcd::EtcdArgs),
     Client(prompt::ClientArgs),
     Put(single::PutArgs),

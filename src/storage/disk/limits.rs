@@ -18,16 +18,10 @@ pub const FREED_STEP_BYTES: u64 = 1024 * 1024;
 /// at once.
 pub const SLOW_FREEING_SPACE_BYTES_MIN: u64 = 1024 * 1024 * 1024;
 
-/// The released name of [`SLOW_FREEING_SPACE_BYTES_MIN`].
-#[doc(hidden)]
-pub const SLOW_FREEING_ROOM_BYTES_MIN: u64 = SLOW_FREEING_SPACE_BYTES_MIN;
 /// Most damaged ranges that the suspect file lists. Reached: the suspect file says that there are more, and the next start
 /// treats the whole log as damaged.
 pub const MARKED_RANGES_MAX: usize = 256;
 
-/// The released name of [`MARKED_RANGES_MAX`].
-#[doc(hidden)]
-pub const MARK_PLACES_MAX: usize = MARKED_RANGES_MAX;
 /// Longest suspect file, in bytes. A longer file is damaged.
 pub const SUSPECT_BYTES_MAX: u64 = 32 * 1024;
 /// Size of the chunks of a snapshot, in bytes. The background thread writes or reads one chunk in a step. A larger

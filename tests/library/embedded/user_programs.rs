@@ -1,7 +1,7 @@
-//! Programs like those that users wrote for the first version. They must still compile and run.
+//! Programs like those that users have written for the previous release. They must still compile and run.
 //!
 //! Every struct literal here names all fields, so a new public field would break it. Use nothing in this file that the
-//! first version did not have.
+//! previous release lacks.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -130,7 +130,7 @@ fn a_program_with_an_embedded_cluster() {
     client.put(String::from("owned"), vec![1, 2, 3]).unwrap();
     client.put(Bytes::from_static(b"bytes"), BytesMut::from("more")).unwrap();
     client.put(b"slice".as_slice(), Vec::new()).unwrap();
-    // The first version already accepted any reference to bytes in a read.
+    // A read accepts any reference to bytes in a read.
     let key = format!("own{}", "ed");
     assert_eq!(client.get(&key).unwrap().expect("it was put").value, vec![1, 2, 3]);
     assert_eq!(client.get_with(key.as_str(), |value| value.map(<[u8]>::len)), Ok(Some(3)));

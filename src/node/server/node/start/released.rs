@@ -38,10 +38,4 @@ impl Node {
     pub fn start_awaiting_space(settings: &Settings, more: &MoreSettings) -> Result<Node, NodeError> {
         start(settings, more, OnFullDisk::Wait).map_err(|failure| failure.into_node_error(more.option_names))
     }
-
-    /// The former name of [`Node::start_awaiting_space`].
-    #[doc(hidden)]
-    pub fn start_when_room(settings: &Settings, more: &MoreSettings) -> Result<Node, NodeError> {
-        Node::start_awaiting_space(settings, more)
-    }
 }

@@ -6,8 +6,8 @@ mod methods;
 mod paths;
 mod plain_text;
 
+use raftkv::api::Outcome;
 use raftkv::base::access::{AccessChange, AccessMode, Credentials, NewUser, Permission, Rule, Secret};
-use raftkv::base::api::Outcome;
 use raftkv::base::{Instruction, InstructionResult, KeyRange};
 use raftkv::client::Client;
 use raftkv_auth::secrets::hash_password;
