@@ -27,9 +27,6 @@ use crate::network::Socket;
 use crate::port::PortKind;
 use crate::warning_limit::WarningLimit;
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_server::net::event_loop::gate";
-
 /// The TLS settings of a port, or of one of its listeners.
 #[derive(Clone, Debug)]
 pub struct NodeTls {
@@ -156,7 +153,7 @@ impl TlsPolicy {
     /// Logs why a connection is refused, unless such a warning was logged recently.
     pub fn report(&self, remote: SocketAddr, why: &io::Error) {
         if self.warnings.lock().allows(raftkv_clock::instant()) {
-            log::warn!(target: LOG_TARGET, "net: {remote} is refused: {why} (logged at most every {} s)", WARNING_PAUSE.as_secs());
+            log::warn!("net: {remote} is refused: {why} (logged at most every {} s)", WARNING_PAUSE.as_secs());
         }
     }
 
@@ -180,7 +177,7 @@ impl TlsPolicy {
     pub fn note_secret(&self, remote: SocketAddr, transport: &Transport) {
         let is_protected = transport.is_encrypted() || remote.ip().to_canonical().is_loopback();
         if !is_protected && self.secret_warnings.lock().allows(raftkv_clock::instant()) {
-            log::warn!(target: LOG_TARGET,
+            log::warn!(
                 "net: {remote} has sent a password or a token without TLS; see raftkv manual tls (logged at most every {} s)",
                 WARNING_PAUSE.as_secs()
             );

@@ -30,9 +30,6 @@ use crate::state_machine::StateMachine;
 use crate::writes::budget::MemoryUse;
 use crate::writes::budget::history::capacity::RecentPeak;
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_server::node::replica::defragmenting";
-
 /// The time from one step to the next.
 const STEP_INTERVAL: Duration = Duration::from_millis(1);
 
@@ -130,7 +127,7 @@ impl Defragmenter {
                 self.explained_bytes = Some(excess.saturating_sub(deleted));
                 self.stage = DefragmenterStage::Watching;
                 let [before, after] = [self.resident_before, memory.resident].map(mebibytes);
-                log::info!(target: LOG_TARGET, "defragmented the memory: {before} were resident before, and {after} are now");
+                log::info!("defragmented the memory: {before} were resident before, and {after} are now");
             }
             DefragmenterStage::Moving { .. } | DefragmenterStage::Returning { .. } => {}
         }

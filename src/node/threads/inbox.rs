@@ -22,9 +22,6 @@ use raftkv_base::Moment;
 use crate::spin::SpinBackoff;
 use crate::{Sleeper, Spin, Spinner};
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_server::threads::inbox";
-
 /// Wakes the thread that reads an inbox. A wake that comes shortly before the thread sleeps must end that sleep.
 pub trait Wake: Send + Sync {
     fn wake(&self);
@@ -47,7 +44,7 @@ impl Wake for mio::Waker {
     fn wake(&self) {
         if let Err(error) = mio::Waker::wake(self) {
             // The write to the eventfd fails only after the poll is gone. Then nobody reads the channel either.
-            log::error!(target: LOG_TARGET, "the net thread can't be woken: {error}");
+            log::error!("the net thread can't be woken: {error}");
         }
     }
 }

@@ -27,9 +27,6 @@ use super::consensus::ConsensusEvent;
 use super::end::{End, ShutdownHandle};
 use crate::event_sink::{Channels, EventSink};
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_server::node::wal";
-
 /// The inbox of the wal thread.
 pub enum WalEvent {
     /// Persists in order. The reply is `ConsensusEvent::Persisted`.
@@ -275,7 +272,7 @@ impl WalLoop {
             }
         }
         if self.work.is_interrupted() {
-            log::warn!(target: LOG_TARGET, "the disk is still full: it lacks the writes that were not acknowledged");
+            log::warn!("the disk is still full: it lacks the writes that were not acknowledged");
         }
     }
 }

@@ -25,9 +25,6 @@ pub const PASSWORD_FILE_VARIABLE: &str = "RAFTKV_PASSWORD_FILE";
 pub const TOKEN_FILE_VARIABLE: &str = "RAFTKV_TOKEN_FILE";
 pub const NEW_PASSWORD_VARIABLE: &str = "RAFTKV_NEW_PASSWORD";
 
-/// Among the clients, only the backup services have a log. Users' log filters rely on this name.
-const RELOGIN_LOG_TARGET: &str = "raftkv_cli::backup::relogin";
-
 /// A command may make several clients, but it asks for the password once.
 static CREDENTIALS: OnceLock<Credentials> = OnceLock::new();
 /// The options that have given [`CREDENTIALS`].
@@ -96,7 +93,7 @@ impl CredentialsSource for SecretFile {
     fn replace(&self, refused: &Credentials) -> Result<Option<Credentials>, String> {
         let renewed = self.options.credentials()?.filter(|read| read != refused);
         if renewed.is_some() {
-            log::warn!(target: RELOGIN_LOG_TARGET, "the login has failed; the service reads its secret again, and finds a new one");
+            log::warn!("the login has failed; the service reads its secret again, and finds a new one");
         }
         Ok(renewed)
     }

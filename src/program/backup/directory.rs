@@ -8,9 +8,6 @@ use std::path::{Path, PathBuf};
 
 use raftkv_disk::is_same_file;
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_cli::backup::directory";
-
 /// Whether the path still names the directory that the service had locked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DirectoryState {
@@ -69,10 +66,10 @@ impl LockedDirectory {
         let state = self.follow_path().map_err(|source| DirectoryError { name: self.name.clone(), source });
         match &state {
             Err(why) if self.was_usable => {
-                log::error!(target: LOG_TARGET, "the directory of the backup is lost: {why}")
+                log::error!("the directory of the backup is lost: {why}")
             }
             Ok(DirectoryState::Replaced) => {
-                log::warn!(target: LOG_TARGET, "{} is another directory now", self.path.display())
+                log::warn!("{} is another directory now", self.path.display())
             }
             Err(_) | Ok(DirectoryState::Same) => {}
         }

@@ -7,9 +7,6 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_cli::backup::inventory";
-
 /// A service checks its directory and its files this often.
 pub const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -76,7 +73,7 @@ impl Inventory {
         let Some(difference) = self.files.get(path).and_then(|known| known.difference(path)) else { return };
         self.files.remove(path);
         if !self.lost.iter().any(|lost| lost == path) {
-            log::warn!(target: LOG_TARGET, "the backup file {} {difference}", path.display());
+            log::warn!("the backup file {} {difference}", path.display());
             self.lost.push(path.to_path_buf());
         }
     }

@@ -6,18 +6,15 @@ use raftkv_client::{Cause, ErrorPolicy};
 
 use crate::host::Cancellation;
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_cli::backup::relogin";
-
 /// Logs the refusal `why`, and pauses. Returns false if the service must end, so that its supervisor raises an alarm.
 pub fn await_retry(policy: &mut ErrorPolicy, why: &str, cancellation: &Cancellation) -> bool {
     let reaction = policy.on_failure(Cause::RefusedLogin, Instant::now());
     if reaction.should_end {
-        log::error!(target: LOG_TARGET, "the login has failed again, so the service ends: {why}");
+        log::error!("the login has failed again, so the service ends: {why}");
         return false;
     }
     if reaction.should_report {
-        log::warn!(target: LOG_TARGET, "{why}; the service reads its secret again");
+        log::warn!("{why}; the service reads its secret again");
     }
     cancellation.sleep_until(Instant::now() + reaction.pause);
     true

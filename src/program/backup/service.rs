@@ -26,9 +26,6 @@ use crate::names;
 use crate::new_file::remove_abandoned;
 use crate::relogin;
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_cli::backup::service";
-
 /// The pause after a failed backup, if the interval is not shorter.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
 
@@ -77,7 +74,7 @@ impl PeriodicService {
     /// Runs until the cancellation. An error is the refused login that has ended the service; the log already has it.
     pub fn run(mut self) -> Result<(), BackupError> {
         if let Err(error) = remove_abandoned(self.directory.path(), |name| names::parts(name).is_some()) {
-            log::warn!(target: LOG_TARGET, "a half-written backup of an earlier run can't be removed: {error}");
+            log::warn!("a half-written backup of an earlier run can't be removed: {error}");
         }
         for name in self.names().unwrap_or_default().iter().filter(|name| names::parts(name).is_some()) {
             self.inventory.accept(&self.directory.path().join(name));
@@ -85,10 +82,7 @@ impl PeriodicService {
         let mut trigger = Trigger::Start;
         while !self.cancellation.is_set() {
             let started = Instant::now();
-            let due = match retry_on_node_failure(
-                |why| log::warn!(target: LOG_TARGET, "{why}"),
-                |failed| self.back_up(trigger, failed),
-            ) {
+            let due = match retry_on_node_failure(|why| log::warn!("{why}"), |failed| self.back_up(trigger, failed)) {
                 Ok(pause) => {
                     trigger = Trigger::Interval;
                     self.policy.on_success();
@@ -106,7 +100,7 @@ impl PeriodicService {
                     self.policy.on_failure(Cause::Temporary, Instant::now());
                     let pause = self.every.min(RETRY_AFTER);
                     let why = self.host.explain(&failure);
-                    log::error!(target: LOG_TARGET, "no backup: {why}; another attempt follows in {} s", pause.as_secs());
+                    log::error!("no backup: {why}; another attempt follows in {} s", pause.as_secs());
                     Instant::now() + pause
                 }
             };
@@ -114,7 +108,7 @@ impl PeriodicService {
                 trigger = Trigger::Loss;
             }
         }
-        log::info!(target: LOG_TARGET, "stopped");
+        log::info!("stopped");
         Ok(())
     }
 
@@ -145,7 +139,7 @@ impl PeriodicService {
         {
             self.newest = Some(path);
             let left = self.every - age;
-            log::info!(target: LOG_TARGET, "the last backup is {} s old; the next one follows in {} s", age.as_secs(), left.as_secs());
+            log::info!("the last backup is {} s old; the next one follows in {} s", age.as_secs(), left.as_secs());
             return Ok(left);
         }
         let name = names::name(&series, &download, !matches!(self.encryption, Encryption::None));
@@ -156,13 +150,13 @@ impl PeriodicService {
         self.inventory.insert(&path, fingerprint);
         // A job that moves each backup to an archive must not cause backups without end.
         self.newest = (trigger != Trigger::Loss).then(|| path.clone());
-        log::info!(target: LOG_TARGET, "{stored}");
+        log::info!("{stored}");
         self.host.on_stored(&stored);
         match download.confirm() {
             Ok(()) => self.remove_outdated(&series, &name),
             // The node may have found out that its state is damaged. Then the older backups are the better ones.
             Err(error) => {
-                log::warn!(target: LOG_TARGET, "raftkv status won't show this backup, and old ones stay: {}", error.message())
+                log::warn!("raftkv status won't show this backup, and old ones stay: {}", error.message())
             }
         }
         Ok(self.every)
@@ -183,7 +177,7 @@ impl PeriodicService {
             Err(ReadError::Image { source, .. }) => source.to_string(),
             Err(error) => error.to_string(),
         };
-        log::warn!(target: LOG_TARGET, "{} can't be verified, so a new backup follows: {why}", path.display());
+        log::warn!("{} can't be verified, so a new backup follows: {why}", path.display());
         false
     }
 
@@ -203,13 +197,13 @@ impl PeriodicService {
     fn remove_outdated(&mut self, series: &str, new: &str) {
         let Some(keep) = self.keep else { return };
         let names = self.names().unwrap_or_else(|error| {
-            log::warn!(target: LOG_TARGET, "old backups stay, because {} can't be read: {error}", self.directory.path().display());
+            log::warn!("old backups stay, because {} can't be read: {error}", self.directory.path().display());
             Vec::new()
         });
         for name in names::outdated(names, series, new, keep) {
             match self.inventory.remove_file(&self.directory.path().join(&name)) {
-                Ok(()) => log::info!(target: LOG_TARGET, "removed the old backup {name}"),
-                Err(error) => log::warn!(target: LOG_TARGET, "the old backup {name} can't be removed: {error}"),
+                Ok(()) => log::info!("removed the old backup {name}"),
+                Err(error) => log::warn!("the old backup {name} can't be removed: {error}"),
             }
         }
     }

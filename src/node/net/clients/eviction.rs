@@ -26,9 +26,6 @@ use crate::memory::ledger::MemoryLedger;
 use crate::warning_limit::WarningLimit;
 use crate::{MemoryPressure, StalledClient};
 
-/// The log target differs from the module path, because users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_server::net::event_loop::memory_budget";
-
 /// Unanswered requests free their memory at their timeout, which comes earlier by default.
 const EXHAUSTION_DEADLINE: Duration = Duration::from_secs(5);
 /// The text of the largest page of a watch.
@@ -191,7 +188,7 @@ impl Clients {
                 }
                 EvictionCause::TooManyCalls => "has too many calls open",
             };
-            log::warn!(target: LOG_TARGET,
+            log::warn!(
                 "net: a port is short of memory for its connections (buffers: {buffers_mib} MiB), so connections that hold it \
                  are closed; the first is {}, which {fault}; see raftkv manual protocols#when-the-buffers-are-full \
                  (logged at most every {} s)",

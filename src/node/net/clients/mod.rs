@@ -72,9 +72,6 @@ use crate::port::PortHandles;
 use crate::tls::TlsPolicy;
 use crate::{Admission, BudgetShare, BudgetSizing, Dispatcher, NetLimits};
 
-/// The log target differs from the module path, because users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_server::net::clients";
-
 /// The kind of port that a loop serves, with the state that only this kind needs.
 pub enum ClientPort {
     /// The node's own port, for the line protocol, the frame protocol and Redis's RESP. Each connection gets its

@@ -13,7 +13,7 @@ use raftkv_interthread::events::{ConnectionId, Deliver};
 use crate::clients::cost_sampler::SampledWork;
 use crate::clients::ordered::{Interruption, RemainingWork};
 use crate::clients::reserve::Affordability;
-use crate::clients::{ClientPort, Clients, LOG_TARGET, lingering};
+use crate::clients::{ClientPort, Clients, lingering};
 use crate::connections::ConnectionTable;
 use crate::connections::connection::{ConnectionRole, OpenConnection};
 
@@ -63,7 +63,7 @@ impl Clients {
             self.tls.report(remote, error);
             return self.close(table, id, CloseReason::Unauthenticated);
         }
-        log::debug!(target: LOG_TARGET, "net: {remote} can't be read: {error}");
+        log::debug!("net: {remote} can't be read: {error}");
         self.close(table, id, CloseReason::Broken);
     }
 

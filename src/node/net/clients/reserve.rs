@@ -12,7 +12,7 @@ use raftkv_api::{CloseReason, Handling, Request};
 use raftkv_interthread::events::ConnectionId;
 
 use crate::BudgetSizing;
-use crate::clients::{ClientPort, Clients, LOG_TARGET};
+use crate::clients::{ClientPort, Clients};
 use crate::connections::ConnectionTable;
 use crate::connections::connection::{ConnectionRole, OpenConnection};
 use crate::listening::ConnectionPool;
@@ -73,7 +73,7 @@ impl Clients {
     fn add_to_reserve(&mut self, table: &mut ConnectionTable, id: ConnectionId) {
         if self.reserve.warnings.allows(table.now()) {
             let port = if let ClientPort::Ordered(_) = self.port { "the node's own port" } else { "the HTTP port" };
-            log::warn!(target: LOG_TARGET,
+            log::warn!(
                 "net: {port} has {} connections, and the node has no memory for more, so further clients are refused; give the \
                  node more memory, or spread the clients over more nodes",
                 table.clients()

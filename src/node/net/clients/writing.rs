@@ -12,7 +12,7 @@ use raftkv_interthread::events::{ConnectionId, Deliver};
 use crate::clients::cost_sampler::SampledWork;
 use crate::clients::multiplexed::MultiplexedPort;
 use crate::clients::ordered::RemainingWork;
-use crate::clients::{ClientPort, Clients, LOG_TARGET, LoopPhase, NextStep, lingering};
+use crate::clients::{ClientPort, Clients, LoopPhase, NextStep, lingering};
 use crate::connections::ConnectionTable;
 use crate::connections::connection::ConnectionRole;
 
@@ -76,7 +76,7 @@ impl Clients {
         let written_bytes = match connection.flush(bytes_max) {
             Ok(bytes) => bytes,
             Err(error) => {
-                log::debug!(target: LOG_TARGET, "net: {} can't be written: {error}", connection.remote);
+                log::debug!("net: {} can't be written: {error}", connection.remote);
                 #[cfg(feature = "mutants")]
                 crate::mutants::on_broken_write(&error);
                 return NextStep::Close(CloseReason::Broken);

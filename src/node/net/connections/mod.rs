@@ -45,9 +45,6 @@ use crate::network::{Interest, Poller, SocketEvent, Token};
 use crate::port::{PortCounts, PortHandles};
 use crate::slots::Slots;
 
-/// The log target differs from the module path, because users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_server::net::event_loop";
-
 /// The sockets of a port are a crowd if the node can't promise this much to each.
 const WIDE_SOCKET_BYTES: usize = 256 * 1024;
 
@@ -181,7 +178,7 @@ impl ConnectionTable {
         let remote = connection.remote;
         let id = self.slots.insert(connection);
         if let Err(error) = registered {
-            log::debug!(target: LOG_TARGET, "net: {remote} was accepted and lost: {error}");
+            log::debug!("net: {remote} was accepted and lost: {error}");
             self.close(id, CloseReason::Broken);
             return None;
         }
@@ -215,7 +212,7 @@ impl ConnectionTable {
     /// These methods first release the state that the connection has outside this table.
     pub fn close(&mut self, id: ConnectionId, reason: CloseReason) {
         let Some(connection) = self.remove(id) else { return };
-        log::debug!(target: LOG_TARGET, "net: {} closed: {}", connection.remote, reason.as_str());
+        log::debug!("net: {} closed: {}", connection.remote, reason.as_str());
         if matches!(reason, CloseReason::BufferBudgetFull | CloseReason::Unread | CloseReason::TooMuchUnread)
             && connection.transport.socket.kernel_memory().output_bytes > 0
         {

@@ -26,9 +26,6 @@ use crate::network::Socket;
 use crate::port::PortKind;
 use crate::{LoopRole, Net};
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_server::net::clients::accepting";
-
 impl Net {
     /// Whether the port may accept another connection.
     ///
@@ -100,7 +97,7 @@ impl Net {
             Err(error) if error.kind() == ErrorKind::QuotaExceeded => {
                 return self.port.shared.refusals.count(CapacityLimit::Address);
             }
-            Err(error) => return log::debug!(target: LOG_TARGET, "net: {remote} was accepted and lost: {error}"),
+            Err(error) => return log::debug!("net: {remote} was accepted and lost: {error}"),
         };
         self.counters.accepted.fetch_add(1, Ordering::Relaxed);
         let role = ConnectionRole::Arriving { since: (self.port.clock)(), listener };
@@ -160,13 +157,13 @@ impl Net {
         let slots = self.port.limits.connections_max;
         if self.port.kind == PortKind::Multiplexed {
             let option = self.port.shared.option_names.name(NodeOption::HttpConnectionsMax);
-            log::warn!(target: LOG_TARGET,
+            log::warn!(
                 "net: all {slots} connections of the HTTP port are taken, so further clients displace idle ones, or wait; raise \
                  {option} and the limit on open files, or find the clients that hold the connections"
             );
         } else {
             let option = self.port.shared.option_names.name(NodeOption::ConnectionsMax);
-            log::warn!(target: LOG_TARGET,
+            log::warn!(
                 "net: all {slots} connections for clients are taken, and further clients are refused; raise \
                  {option}, or find the clients that hold the connections"
             );

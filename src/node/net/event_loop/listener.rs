@@ -19,9 +19,6 @@ use crate::listening::{ConnectionPool, LISTENERS_MAX};
 use crate::network::{Acceptor, Interest, Poller, Socket, Token};
 use crate::tls::TlsPolicy;
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_server::net::event_loop::listener";
-
 pub struct Listener {
     pub socket: Box<dyn Acceptor>,
     pub tls: TlsPolicy,
@@ -137,7 +134,7 @@ impl Listeners {
     fn pause_for_shortage(&mut self, error: &io::Error, now: Instant, retry: Duration) -> Accepted {
         self.paused_until = (!mutant(Guard::AcceptPauses)).then_some(now + retry);
         if !std::mem::replace(&mut self.has_logged_shortage, true) {
-            log::warn!(target: LOG_TARGET,
+            log::warn!(
                 "net: no new connections are accepted until one closes: {error}; raise the descriptor limit (ulimit -n)"
             );
         }
@@ -149,7 +146,7 @@ impl Listeners {
         self.ready.clear();
         for listener in self.all.drain(..) {
             if let Err(error) = poller.deregister(listener.socket.descriptor()) {
-                log::debug!(target: LOG_TARGET, "net: the listener can't be deregistered: {error}");
+                log::debug!("net: the listener can't be deregistered: {error}");
             }
         }
     }

@@ -78,9 +78,6 @@ use crate::tls::CertificateChecks;
 use crate::warning_limit::WarningLimit;
 use crate::{LoopMessage, LoopRole, Mailbox, SharedRoster};
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_server::net::event_loop";
-
 /// The token with which the inbox wakes the loop from its sleep in mio.
 const WAKER: Token = Token(usize::MAX);
 /// The tokens of the listeners begin here.
@@ -299,7 +296,7 @@ impl Net {
     /// Stops accepting and reading, because consensus has ended. The loop goes on until the remaining output is
     /// written, or a short deadline passes.
     fn on_stop(&mut self) {
-        log::debug!(target: LOG_TARGET, "net: stopping");
+        log::debug!("net: stopping");
         self.listeners.stop(self.table.poller());
         self.clients.stop(&mut self.table, &mut *self.consensus);
         self.stopping.get_or_insert(self.table.now() + self.port.limits.linger_deadline);

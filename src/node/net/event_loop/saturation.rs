@@ -14,9 +14,6 @@ use std::time::{Duration, Instant};
 
 use raftkv_base::{NodeOption, OptionNames};
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_server::net::loop_group::saturation";
-
 /// The length of one measuring window. The loop warns only if it was saturated on average over a whole window.
 const WINDOW: Duration = Duration::from_secs(10);
 const HINT_PAUSE: Duration = Duration::from_secs(3600);
@@ -71,7 +68,7 @@ impl Saturation {
     pub fn sample(&mut self, now: Instant, turns: u64) {
         let (thread_time, process_time) = (raftkv_clock::thread_time(), raftkv_clock::process_time());
         if let Some(hint) = self.assess(Usage { at: now, turns, counts: self.counts, thread_time, process_time }) {
-            log::warn!(target: LOG_TARGET, "net: the thread {} {hint}", std::thread::current().name().unwrap_or("of this loop"));
+            log::warn!("net: the thread {} {hint}", std::thread::current().name().unwrap_or("of this loop"));
         }
     }
 

@@ -12,7 +12,7 @@ use raftkv_wire::Hello;
 use crate::connections::ConnectionTable;
 use crate::connections::connection::ConnectionRole;
 use crate::peers::Peers;
-use crate::peers::links::{HelloSource, InputEnd, LOG_TARGET};
+use crate::peers::links::{HelloSource, InputEnd};
 
 impl Peers {
     /// Checks the certificate of a process that claims to be a peer, and passes its hello on.
@@ -78,7 +78,7 @@ impl Peers {
                     self.links.on_read(now, from, socket_bytes, end);
                 }
                 Err(error) => {
-                    log::debug!(target: LOG_TARGET, "net: a peer at {} can't be read: {error}", connection.remote);
+                    log::debug!("net: a peer at {} can't be read: {error}", connection.remote);
                     return self.close(table, consensus, id, CloseReason::Broken);
                 }
             }
@@ -111,7 +111,7 @@ impl Peers {
                     }
                 }
                 Err(why) => {
-                    log::warn!(target: LOG_TARGET, "net: the link from node {from} at {} is closed: {why}", connection.remote);
+                    log::warn!("net: the link from node {from} at {} is closed: {why}", connection.remote);
                     self.close(table, consensus, id, CloseReason::BadFrame);
                     return None;
                 }
@@ -125,7 +125,7 @@ impl Peers {
     pub fn write_inbound(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
         let Some(connection) = table.get_mut(id) else { return };
         if let Err(error) = connection.flush(self.limits.turn_peer_bytes_max) {
-            log::debug!(target: LOG_TARGET, "net: a peer at {} can't be written: {error}", connection.remote);
+            log::debug!("net: a peer at {} can't be written: {error}", connection.remote);
             return self.close(table, consensus, id, CloseReason::Broken);
         }
         if connection.may_write_more() {

@@ -46,9 +46,6 @@ use crate::state_machine::StateMachine;
 use crate::tick_plan::TickPlan;
 use crate::writes::proposer::Proposer;
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_server::node::replica::access";
-
 /// The log gets one line about the refusals of a trial in this time.
 const TRIAL_LINE_PAUSE: Duration = Duration::from_secs(1);
 
@@ -181,7 +178,7 @@ impl AccessControl {
         let old_prefix = std::mem::replace(&mut self.redis_prefix, access.redis_prefix().clone());
         self.redis_mark = RedisMark::from_prefix(&self.redis_prefix);
         if old_mode != access.mode() {
-            log::info!(target: LOG_TARGET, "authentication is {}", access.mode().as_str());
+            log::info!("authentication is {}", access.mode().as_str());
         }
         // A node that has just started knows only its snapshot. It must still refuse anonymous clients, and confine Redis's clients.
         let has_turned_on = old_mode != access.mode() && access.mode() == AccessMode::On;
@@ -274,8 +271,10 @@ impl AccessControl {
         {
             self.trial_line_at = turn.now + TRIAL_LINE_PAUSE;
             let address = origin.requester.address();
-            log::warn!(target: LOG_TARGET, "trial: {address} would be refused: {why} ({count} so far; one line a second; \
-                --audit-log records all, with their keys)");
+            log::warn!(
+                "trial: {address} would be refused: {why} ({count} so far; one line a second; \
+                --audit-log records all, with their keys)"
+            );
         }
     }
 

@@ -8,9 +8,6 @@ use raftkv_base::{Moment, OptionNames, Worded};
 use raftkv_health::Problem;
 use raftkv_interthread::counters::RefusalCounts;
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_server::node::replica::refusal_report";
-
 /// After this time without a refusal, the overload is over, and only a notice remains.
 const OVER_AFTER: Duration = Duration::from_secs(3);
 /// The notice ends this long after the last refusal.
@@ -51,7 +48,7 @@ impl RefusalReport {
             }
             if last_warning.total == 0 || now.since(last_warning.at) >= WARNING_PAUSE {
                 *last_warning = Reading { at: now, total };
-                log::warn!(target: LOG_TARGET, "{}", Problem::Refusals { limit, total, is_over: false }.worded(names));
+                log::warn!("{}", Problem::Refusals { limit, total, is_over: false }.worded(names));
             }
         }
     }

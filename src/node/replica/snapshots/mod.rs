@@ -31,9 +31,6 @@ use crate::snapshots::requests::SnapshotRequests;
 use crate::snapshots::staggering::Staggering;
 use crate::writes::budget::DataBudget;
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_server::node::replica::snapshots::freeze";
-
 #[derive(Debug, Default)]
 pub struct SnapshotScheduler {
     requests: SnapshotRequests,
@@ -142,7 +139,7 @@ impl SnapshotScheduler {
 
     pub fn on_installed(&mut self, index: LogIndex) {
         let from = self.state_from.take().map_or("another node".to_string(), |(from, _)| format!("node {from}"));
-        log::info!(target: LOG_TARGET, "the data from {from} are complete up to entry {index}; the log after it follows");
+        log::info!("the data from {from} are complete up to entry {index}; the log after it follows");
     }
 
     /// Adds the wait for another node's snapshot or for a cluster, and the space that snapshots lack.

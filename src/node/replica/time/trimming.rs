@@ -35,9 +35,6 @@ use crate::time::compaction::AutoCompaction;
 use crate::time::lost_history::{HistoryGap, is_alone};
 use crate::writes::budget::DataBudget;
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_server::node::replica::time::trimming";
-
 /// Past revisions stay readable as long as both limits allow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -118,7 +115,7 @@ impl HistoryTrimmer {
         } else if gap.try_confirm(turn)
             && let Some(problem) = gap.problem()
         {
-            log::warn!(target: LOG_TARGET, "{problem}");
+            log::warn!("{problem}");
         }
     }
 
@@ -325,7 +322,7 @@ impl HistoryTrimmer {
         if self.warned_at.is_none_or(|at| turn.now.since(at) >= DATA_REPORT_INTERVAL)
             && let Some(problem) = self.problem(turn, budget)
         {
-            log::warn!(target: LOG_TARGET, "{problem}");
+            log::warn!("{problem}");
             self.warned_at = Some(turn.now);
         }
     }

@@ -14,9 +14,6 @@ use crate::consensus::ConsensusEvent;
 use crate::event_sink::EventSink;
 use crate::wal::WalEvent;
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_server::node::background::room";
-
 /// After the full disk has refused a write, the thread creates no new segment for this time. A quota does not show in
 /// the free space, so a new segment could take the space that the write needs.
 const SEGMENT_AFTER_FULL: Duration = Duration::from_secs(10);
@@ -25,7 +22,7 @@ impl Background {
     pub(super) fn on_write_interrupted(&mut self, now: Moment, error: &io::Error, outbox: &mut impl EventSink) {
         let shortage = self.shortage(error);
         if now >= self.silent_on_space_until {
-            log::warn!(target: LOG_TARGET, "the log can't be written before there is room: {}; make room", shortage.what);
+            log::warn!("the log can't be written before there is room: {}; make room", shortage.what);
             self.silent_on_space_until = now + WARNING_PAUSE;
         }
         self.snapshotter.end_rests(now);
@@ -82,7 +79,7 @@ impl Background {
                 if self.segment_shortage.as_ref().is_none_or(|told| told.is_full != shortage.is_full) {
                     let way_out = if shortage.is_full { "make room" } else { "fix that" };
                     let what = &shortage.what;
-                    log::warn!(target: LOG_TARGET,
+                    log::warn!(
                         "a log segment can't be prepared, and the existing ones will be full: {what}; {way_out}"
                     );
                 }

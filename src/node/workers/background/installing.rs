@@ -23,9 +23,6 @@ use crate::consensus::ConsensusEvent;
 use crate::event_sink::EventSink;
 use crate::host::load_budget::ProcessBudget;
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_server::node::background::installing";
-
 /// The time between two lines about the progress.
 const REPORT_INTERVAL: Duration = Duration::from_secs(3);
 
@@ -100,7 +97,7 @@ impl SnapshotInstaller {
         }
         if now >= self.said + REPORT_INTERVAL {
             self.said = now;
-            log::info!(target: LOG_TARGET, "getting the data from another node: {percent} %");
+            log::info!("getting the data from another node: {percent} %");
         }
     }
 
@@ -120,7 +117,7 @@ impl SnapshotInstaller {
             Ok(()) => {}
             Err(error) => {
                 // Consensus asks for the part again. An error of the log's own writes ends the process.
-                log::warn!(target: LOG_TARGET, "a part of another node's snapshot can't be written: {error}");
+                log::warn!("a part of another node's snapshot can't be written: {error}");
                 return Ok(());
             }
         }
@@ -167,7 +164,7 @@ impl SnapshotInstaller {
         snapshots: &mut Snapshots,
     ) -> Result<(), TaskFailure> {
         let (last, bytes) = (installed.last(), installed.bytes());
-        log::info!(target: LOG_TARGET, "the state is that of another node's snapshot after entry {}: {}", last.index, mebibytes(bytes));
+        log::info!("the state is that of another node's snapshot after entry {}: {}", last.index, mebibytes(bytes));
         self.checked.retain(|(_, checked)| checked.last() != last);
         self.accepts_damaged_history = false;
         let replaced = snapshots.replace(installed);
@@ -212,10 +209,7 @@ impl SnapshotInstaller {
             match loading.step().map_err(failure_of_load)? {
                 LoadingStep::More(more) => self.loading = Some(*more),
                 LoadingStep::Done(state, history) => {
-                    history
-                        .warnings(&state.store)
-                        .iter()
-                        .for_each(|warning| log::warn!(target: LOG_TARGET, "{warning}"));
+                    history.warnings(&state.store).iter().for_each(|warning| log::warn!("{warning}"));
                     outbox.to_consensus(ConsensusEvent::StateLoaded(state));
                 }
             }
@@ -228,7 +222,7 @@ impl SnapshotInstaller {
                 }
                 IncomingStep::Ready(about) => Some(about.members),
                 IncomingStep::Unusable(why) => {
-                    log::warn!(target: LOG_TARGET, "a snapshot of another node is unusable: {why}");
+                    log::warn!("a snapshot of another node is unusable: {why}");
                     None
                 }
             };

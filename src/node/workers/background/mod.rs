@@ -69,9 +69,6 @@ use super::wal::WalEvent;
 use crate::event_sink::{Channels, EventSink};
 use crate::limits::PROBLEMS_REPORT_INTERVAL;
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_server::node::background";
-
 /// The time between two attempts at a write for which the full disk had no space.
 pub const FULL_RETRY: Duration = Duration::from_secs(1);
 
@@ -470,7 +467,7 @@ impl Background {
         let entries = self.reader.read(lo, hi, bytes_max).unwrap_or_else(|error| {
             // Consensus repeats the request with each tick.
             if now >= self.silent_until {
-                log::warn!(target: LOG_TARGET, "entries {lo} to {hi} can't be read from the log: {error}");
+                log::warn!("entries {lo} to {hi} can't be read from the log: {error}");
                 self.silent_until = now + PROBLEMS_REPORT_INTERVAL;
             }
             if error.kind() == io::ErrorKind::InvalidData {

@@ -5,7 +5,7 @@ use raftkv_disk::{OpenError, is_full, may_lose_names};
 use raftkv_raft::{CommitRecord, HistoryConflict};
 
 use super::failure::{Task, TaskFailure};
-use super::{Background, FULL_RETRY, LOG_TARGET, PROBLEMS_REPORT_INTERVAL};
+use super::{Background, FULL_RETRY, PROBLEMS_REPORT_INTERVAL};
 
 impl Background {
     /// While the disk is full, the directory needs no cluster id, because the log has it too.
@@ -24,7 +24,7 @@ impl Background {
             && !is_full(&error)
             && now >= self.silent_until
         {
-            log::warn!(target: LOG_TARGET, "the directory can't record how far the log is committed: {error}");
+            log::warn!("the directory can't record how far the log is committed: {error}");
             self.silent_until = now + PROBLEMS_REPORT_INTERVAL;
         }
     }
@@ -36,7 +36,7 @@ impl Background {
             return Err(Task::RecordConflict.failed(error));
         }
         if now >= self.silent_until {
-            log::error!(target: LOG_TARGET, "the directory can't record that two histories exist, so copy it before a restart: {error}");
+            log::error!("the directory can't record that two histories exist, so copy it before a restart: {error}");
             self.silent_until = now + PROBLEMS_REPORT_INTERVAL;
         }
         self.unmarked = Some((conflict, now + FULL_RETRY));

@@ -11,9 +11,6 @@ use crate::background::failure::{Task, TaskFailure};
 use crate::consensus::ConsensusEvent;
 use crate::event_sink::EventSink;
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_server::node::background::repairing";
-
 impl Background {
     pub(super) fn plan_repair(&mut self, now: Moment) {
         if self.repairer.is_waiting_for_space() {
@@ -64,7 +61,7 @@ pub(super) fn report_unrequested_repair(
 
 fn report_repaired(done: Vec<LogIndex>, refused: Vec<LogIndex>, outbox: &mut impl EventSink) {
     if !done.is_empty() {
-        log::info!(target: LOG_TARGET, "restored on the disk: {}", counted(done.len() as u64, "lost log entry", "lost log entries"));
+        log::info!("restored on the disk: {}", counted(done.len() as u64, "lost log entry", "lost log entries"));
     }
     outbox.to_consensus(ConsensusEvent::FromDisk(DiskEvent::Repaired { done, refused }));
 }

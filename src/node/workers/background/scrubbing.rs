@@ -20,9 +20,6 @@ use crate::event_sink::EventSink;
 use crate::limits::{SCRUB_PAUSE_MAX, SCRUB_ROOM_RETRY, SCRUB_STEP_BYTES, SUSPICION_REST_FACTOR};
 use crate::wal::WalEvent;
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_server::node::background::scrubbing";
-
 pub struct Scrubber {
     /// The duration of a normal pass. `None`: there are only urgent passes.
     interval: Option<Duration>,
@@ -144,7 +141,7 @@ impl Scrubber {
         let is_of_log = pass.log.is_some();
         let step = pass.step(repairer, snapshotter).map_err(|error| Task::Scrub.failed(error))?;
         if step.slots_are_damaged {
-            log::warn!(target: LOG_TARGET, "a slot of the term file is damaged; the node writes it again");
+            log::warn!("a slot of the term file is damaged; the node writes it again");
             outbox.to_wal(WalEvent::RewriteSlots);
         }
         if let Some(why) = step.full_disk_error {
@@ -157,7 +154,7 @@ impl Scrubber {
         self.status.damaged += locations as u64;
         (self.status.bytes_done, self.status.bytes_total) = (step.bytes_done, step.bytes_total);
         if let Some(what) = &step.beyond_repair {
-            log::error!(target: LOG_TARGET,
+            log::error!(
                 "the log is damaged beyond repair, and this node may not start again: {what}; keep it running, and run \
                  raftkv backup"
             );
@@ -166,7 +163,7 @@ impl Scrubber {
             self.beyond_repair.clone_from(&pass.beyond_repair);
         }
         for damaged in &step.damaged {
-            log::warn!(target: LOG_TARGET, "{damaged}");
+            log::warn!("{damaged}");
         }
         if !is_of_log && !step.damaged.is_empty() {
             // Consensus must know this problem before the end of the pass, because the client then asks for problems.
@@ -186,7 +183,7 @@ impl Scrubber {
     /// urgent pass begins soon. Until the damage is recorded, the damaged part and entries beside it can't be read, and
     /// followers may wait for them.
     fn postpone(&mut self, now: Moment, why: &str) {
-        log::warn!(target: LOG_TARGET, "the log is damaged, and its repair waits for space: {why}; make room");
+        log::warn!("the log is damaged, and its repair waits for space: {why}; make room");
         let urgent = self.pass.take().filter(|pass| pass.is_urgent);
         let took = urgent.map_or(Duration::ZERO, |pass| now.since(pass.begun));
         self.is_urgent = true;
@@ -201,7 +198,7 @@ impl Scrubber {
         let (begun, is_urgent) = (pass.begun, pass.is_urgent);
         if step.is_finished {
             let found = counted(pass.found as u64, "place", "places");
-            log::info!(target: LOG_TARGET, "the log and the snapshots were scrubbed: {}, damage in {found}", mebibytes(step.bytes_total));
+            log::info!("the log and the snapshots were scrubbed: {}, damage in {found}", mebibytes(step.bytes_total));
             if is_urgent {
                 self.pause(begun, now);
             }

@@ -16,9 +16,6 @@ use super::snapshotting::Snapshotter;
 use crate::background::failure::{Task, TaskFailure};
 use crate::event_sink::EventSink;
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_server::node::background::storage";
-
 /// Adds the figures about files to those that consensus knows. A file that can't be read costs only its own figure.
 /// This is no line in the log, because clients could fill the log with it.
 pub fn describe(
@@ -82,7 +79,7 @@ pub fn note_backup(disk: &dyn Disk, index: LogIndex, revision: Revision) -> Resu
             return Err(Task::NoteBackup.failed(error));
         }
         Err(error) => {
-            log::warn!(target: LOG_TARGET, "a backup is complete, but raftkv status does not show it: {error}")
+            log::warn!("a backup is complete, but raftkv status does not show it: {error}")
         }
         Ok(()) => {}
     }

@@ -13,9 +13,6 @@ use super::link_lines::LinkLines;
 use super::problem_lines::ProblemLines;
 use crate::limits::NO_LEADER_REPORT_INTERVAL;
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_server::node::logging::journal";
-
 /// A node that has lost its directory waits in the same way, and must not form a second cluster.
 const WITHOUT_A_FOUNDER: Advice = Advice::naming(
     ". To start without a member, restart all others without it in ",
@@ -53,21 +50,21 @@ impl OperatorLog {
             FromNet::Moved { peer, address, .. } => {
                 let before = replica.peer_address(*peer).unwrap_or("an unknown address");
                 if before != &**address {
-                    log::info!(target: LOG_TARGET, "node {peer} has moved from {before} to {address}");
+                    log::info!("node {peer} has moved from {before} to {address}");
                 }
                 return;
             }
             _ => return,
         };
         if let Some(line) = self.links.on_change(now, peer, line) {
-            log::info!(target: LOG_TARGET, "{line}");
+            log::info!("{line}");
         }
     }
 
     pub fn on_turn(&mut self, replica: &Replica, effects: &Effects) {
         for change in &effects.raft.role_changes {
             let leader = change.leader.map_or("no leader".to_string(), |leader| format!("leader is node {leader}"));
-            log::log!(target: LOG_TARGET,
+            log::log!(
                 level_of(change, replica),
                 "{} in term {}, {leader}: {}",
                 change.role.as_str(),
@@ -82,12 +79,12 @@ impl OperatorLog {
                 some => format!("; learners: {some}"),
             };
             let until = if members.is_joint() { "; the change is not complete yet" } else { "" };
-            log::info!(target: LOG_TARGET, "cluster {} of nodes {}{learners}{until}", members.cluster, ids(&members.voters));
+            log::info!("cluster {} of nodes {}{learners}{until}", members.cluster, ids(&members.voters));
         }
         if replica.level() > self.level {
             self.level = replica.level();
             let oldest_reader = Release::oldest_with_level(self.level);
-            log::info!(target: LOG_TARGET,
+            log::info!(
                 "feature level {}: all members run a version that knows it, and versions before {oldest_reader} can't open this \
                  node's data",
                 self.level
@@ -95,23 +92,23 @@ impl OperatorLog {
             // A node that joins learns only here that the cluster is past its hold. Any other node has warned at its start.
             let passed_hold = replica.hold().filter(|hold| hold.level < self.level);
             if let Some(why) = passed_hold.and_then(|hold| why_hold_has_no_effect(hold.release, oldest_reader)) {
-                log::warn!(target: LOG_TARGET, "{why}");
+                log::warn!("{why}");
             }
         }
     }
 
     /// Logs the conditions that last. A turn that only serves requests leaves them to the next tick.
     pub fn report_conditions(&mut self, now: Moment, replica: &Replica) {
-        self.links.on_turn(now).iter().for_each(|line| log::info!(target: LOG_TARGET, "{line}"));
+        self.links.on_turn(now).iter().for_each(|line| log::info!("{line}"));
         self.maybe_report_missing(now, replica);
         for (level, line) in self.problems.new_lines(now, replica) {
-            log::log!(target: LOG_TARGET, level, "{line}");
+            log::log!(level, "{line}");
         }
     }
 
     fn maybe_report_missing(&mut self, now: Moment, replica: &Replica) {
         if let Some(report) = self.missing(now, replica) {
-            log::log!(target: LOG_TARGET, level(replica), "{report}");
+            log::log!(level(replica), "{report}");
         }
     }
 

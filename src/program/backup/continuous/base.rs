@@ -19,9 +19,6 @@ use crate::host::Cancellation;
 use crate::image::ImageReader;
 use crate::inventory::Fingerprint;
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_cli::backup::continuous::base";
-
 /// A base that is durable, and was read back.
 pub struct StoredBase {
     pub backup: Backup,
@@ -67,7 +64,7 @@ fn store(
     let (backup, fingerprint) = download.save_and_read_back(&path, encryption, cancellation, None)?;
     let confirmed = download.confirm();
     if let Err(error) = &confirmed {
-        log::warn!(target: LOG_TARGET, "raftkv status won't show this base, and old files stay: {}", error.message());
+        log::warn!("raftkv status won't show this base, and old files stay: {}", error.message());
     }
     Ok(StoredBase { backup, path, fingerprint, is_confirmed: confirmed.is_ok() })
 }

@@ -42,9 +42,6 @@ use crate::names;
 use crate::new_file::remove_abandoned;
 use crate::relogin;
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_cli::backup::continuous::follow";
-
 /// Fewer changes than this cause no extra base, because a restore applies them within seconds.
 pub const CHANGES_BYTES_MIN: u64 = 256 * 1024 * 1024;
 const POLL_INTERVAL: Duration = Duration::from_millis(150);
@@ -128,7 +125,7 @@ pub fn follow(setup: ServiceSetup, schedule: BaseSchedule) -> Result<(), FollowE
 /// Lists the complete files that earlier runs have left.
 fn read_catalog(directory: &Path, inventory: &mut Inventory) -> io::Result<Catalog> {
     if let Err(error) = remove_abandoned(directory, |name| BackupPart::parse(name.into()).is_some()) {
-        log::warn!(target: LOG_TARGET, "a half-written base of an earlier run can't be removed: {error}");
+        log::warn!("a half-written base of an earlier run can't be removed: {error}");
     }
     let catalog = Catalog::read(directory)?;
     catalog.parts.iter().for_each(|part| inventory.accept(&part.path));
@@ -154,7 +151,7 @@ fn resume(
     if let (Some(chain), Some(parts)) = (&mut chain, catalog.chains().next_back())
         && let Err(why) = check_since_last_base(parts, keyring)
     {
-        log::warn!(target: LOG_TARGET, "{why}; a new base begins");
+        log::warn!("{why}; a new base begins");
         chain.base_bytes = None;
     }
     Ok(chain)
@@ -243,7 +240,7 @@ impl BaseFailures {
         }
         self.pause = (2 * self.pause).clamp(RETRY_PAUSE, BASE_PAUSE_MAX);
         self.retry_at = Some(Instant::now() + self.pause);
-        log::error!(target: LOG_TARGET, "no base: {}; another attempt follows in {} s", host.explain(&failure), self.pause.as_secs());
+        log::error!("no base: {}; another attempt follows in {} s", host.explain(&failure), self.pause.as_secs());
         if let BackupError::Node { address, .. } = failure {
             self.address = Some(address);
         }
@@ -277,7 +274,7 @@ struct FollowService {
 impl FollowService {
     fn run(mut self) -> Result<(), FollowError> {
         if let Some(chain) = &self.chain {
-            log::info!(target: LOG_TARGET, "the changes go on after entry {}", chain.journal.last().index);
+            log::info!("the changes go on after entry {}", chain.journal.last().index);
             let now_ms = raftkv_clock::unix_ms(std::time::SystemTime::now());
             self.lag.0 = Duration::from_millis(now_ms.saturating_sub(chain.journal.checked_ms.unwrap_or(now_ms)));
             if chain.base_bytes.is_none() {
@@ -293,7 +290,7 @@ impl FollowService {
                 }
                 Ok(ControlFlow::Continue(next_turn)) => {
                     if self.policy.on_success() {
-                        log::info!(target: LOG_TARGET, "the changes are stored again");
+                        log::info!("the changes are stored again");
                     }
                     next_turn
                 }
@@ -314,7 +311,7 @@ impl FollowService {
                 Err(failure) => {
                     // An operator can repair each of these causes, such as a full disk, while the service runs.
                     if self.policy.on_failure(Cause::Temporary, Instant::now()).should_report {
-                        log::error!(target: LOG_TARGET, "no changes are stored: {}; the attempts go on", self.explain(&failure));
+                        log::error!("no changes are stored: {}; the attempts go on", self.explain(&failure));
                     }
                     Instant::now() + RETRY_PAUSE
                 }
@@ -325,7 +322,7 @@ impl FollowService {
         if result.is_ok() && self.node_clock.is_some() {
             self.log.announce_stop(self.next_poll());
         }
-        log::info!(target: LOG_TARGET, "stopped");
+        log::info!("stopped");
         result
     }
 
@@ -418,10 +415,10 @@ impl FollowService {
         if let Some(earlier) = &self.chain {
             namer.skip(&earlier.journal.namer);
             let why = earlier.gap_before(page).expect("the page does not continue the chain");
-            log::warn!(target: LOG_TARGET, "a gap follows entry {}, because {why}; a new base begins", earlier.journal.last().index);
+            log::warn!("a gap follows entry {}, because {why}; a new base begins", earlier.journal.last().index);
         }
         if let Some((earlier, Continuity::Unproven)) = gap {
-            log::warn!(target: LOG_TARGET, "the continuity across the gap is unproven; see raftkv manual backups#gaps");
+            log::warn!("the continuity across the gap is unproven; see raftkv manual backups#gaps");
             self.kept_chains.insert(earlier.chain);
         }
         let start = FileStart { cluster: download.cluster, after: download.last, date_ms: 0, checksum: None };
@@ -492,7 +489,7 @@ impl FollowService {
             Ok(stored) => stored,
             Err(failure) => return self.base_failures.record(failure, &*self.host),
         };
-        log::info!(target: LOG_TARGET, "{backup}");
+        log::info!("{backup}");
         self.host.on_stored(&backup);
         self.base_failures = BaseFailures::default();
         self.inventory.insert(&path, fingerprint);
@@ -511,16 +508,19 @@ impl FollowService {
         chain.is_removal_due = false;
         let catalog = match Catalog::read(self.directory.path()) {
             Ok(catalog) => catalog,
-            Err(error) => return log::warn!(target: LOG_TARGET, "old files stay: {error}"),
+            Err(error) => return log::warn!("old files stay: {error}"),
         };
         for part in catalog.outdated(&chain.journal.namer.series, keep) {
             if self.kept_chains.contains(&part.chain) && catalog.is_at_end_of_chain(part) {
-                log::warn!(target: LOG_TARGET, "the old file {} stays, because later data may have another history; see raftkv manual backups#gaps", part.name());
+                log::warn!(
+                    "the old file {} stays, because later data may have another history; see raftkv manual backups#gaps",
+                    part.name()
+                );
                 continue;
             }
             match self.inventory.remove_file(&part.path) {
-                Ok(()) => log::info!(target: LOG_TARGET, "removed the old file {}", part.name()),
-                Err(error) => log::warn!(target: LOG_TARGET, "the old file {} can't be removed: {error}", part.name()),
+                Ok(()) => log::info!("removed the old file {}", part.name()),
+                Err(error) => log::warn!("the old file {} can't be removed: {error}", part.name()),
             }
         }
     }

@@ -18,9 +18,6 @@ use crate::encryption::{Encryption, Keyring};
 use crate::error::ReadError;
 use crate::inventory::Inventory;
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_cli::backup::continuous::journal";
-
 pub struct ChangesJournal {
     pub namer: PartNamer,
     /// The last durable entry, at which the next file would begin.
@@ -65,7 +62,7 @@ impl ChangesJournal {
                 Ok(reader) => reader,
                 Err(error @ (ChangesError::Version { .. } | ChangesError::Decryption(_))) => return Err(error.into()),
                 Err(error) => {
-                    log::warn!(target: LOG_TARGET, "{error}");
+                    log::warn!("{error}");
                     continue;
                 }
             };
@@ -91,7 +88,7 @@ impl ChangesJournal {
             match reader.next() {
                 Ok(Some(page)) => self.on_durable(&page),
                 Ok(None) | Err(ChangesError::Torn { .. }) => return,
-                Err(error) => return log::warn!(target: LOG_TARGET, "{error}; the nodes are asked for the rest again"),
+                Err(error) => return log::warn!("{error}; the nodes are asked for the rest again"),
             }
         }
     }

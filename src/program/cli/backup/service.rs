@@ -100,7 +100,7 @@ impl ServiceHost for CommandLineHost {
 /// Each line has the time in UTC and the level, like the log of a node.
 fn logger() -> env_logger::Builder {
     let mut builder = env_logger::Builder::new();
-    let filters = crate::output::log_filter::for_crates(&std::env::var("RUST_LOG").unwrap_or_default());
+    let filters = std::env::var("RUST_LOG").unwrap_or_default();
     builder.filter_level(LevelFilter::Info).parse_filters(&filters);
     builder.parse_write_style(&std::env::var("RUST_LOG_STYLE").unwrap_or_default());
     builder.format(|out, record| {

@@ -52,7 +52,7 @@ pub(crate) use service_manager::{notify, retry_status};
 
 use super::data_dir::image_workdir;
 use super::output::journal::{self, Reader};
-use super::output::{log_filter, print_error};
+use super::output::print_error;
 use super::{Exit, VERSION};
 
 /// Whether cargo has built this program without `--release`.
@@ -213,7 +213,7 @@ fn exit_of(error: &NodeError) -> Exit {
 /// A filter in `RUST_LOG` for a single module applies in addition to `level`. A filter for all modules replaces `level`.
 pub(crate) fn filtered_logger(level: LevelFilter, filters: &str) -> env_logger::Builder {
     let mut builder = env_logger::Builder::new();
-    builder.filter_level(level).parse_filters(&log_filter::for_crates(filters));
+    builder.filter_level(level).parse_filters(filters);
     builder
 }
 
@@ -272,15 +272,6 @@ mod tests {
     }
 
     #[test]
-    fn a_filter_names_a_module_by_its_path_in_the_library() {
-        for filter in ["raftkv=debug", "raftkv::node=debug", "warn,raftkv::disk=off,raftkv::node::start=debug"] {
-            assert!(logs(None, filter, "raftkv_server::node::start", Level::Debug), "{filter}");
-        }
-        assert!(!logs(None, "raftkv::net=debug", "raftkv_server::node::start", Level::Debug));
-        assert!(!logs(None, "raftkv::disk=off", "raftkv_disk::wal", Level::Error));
-    }
-
-    #[test]
     fn a_filter_for_a_module_keeps_the_level_and_a_global_filter_replaces_it() {
         let steps = "raftkv::steps=trace";
         assert!(logs(None, steps, "raftkv::steps", Level::Trace));
@@ -291,5 +282,6 @@ mod tests {
         assert!(logs(None, "warn", "raftkv_server::node::start", Level::Warn));
         assert!(!logs(None, "off", "raftkv_server::node::start", Level::Error));
         assert!(logs(None, "", "raftkv_server::node::start", Level::Info));
+        assert!(logs(None, "raftkv=debug", "raftkv_server::node::start", Level::Debug));
     }
 }

@@ -10,11 +10,9 @@
 //! | `progress` | shows the progress of long commands |
 //! | `destination` | keeps the messages of a command out of its data |
 //! | `journal` | the priorities of a service's lines in systemd's journal |
-//! | `log_filter` | reads the filters of `RUST_LOG` |
 
 pub(crate) mod destination;
 pub(crate) mod journal;
-pub(crate) mod log_filter;
 pub(crate) mod placeholder;
 pub(crate) mod progress;
 pub(crate) mod readable;

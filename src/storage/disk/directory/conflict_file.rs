@@ -23,9 +23,6 @@ use super::identity::{field, sealed};
 use crate::disk::{Disk, read_small, replace_small};
 use crate::wal::window::unreadable;
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_disk::conflict_mark";
-
 pub(super) const CONFLICT_FILE: &str = "conflict";
 /// A longer file is damaged.
 const CONFLICT_BYTES_MAX: u64 = 1024;
@@ -48,7 +45,7 @@ pub(crate) fn recover(disk: &dyn Disk, instance: InstanceId, log: &LogTail) -> i
     if recorded_instance == instance.to_string() && last_term <= conflict.last_term {
         return Ok(Some(conflict));
     }
-    log::warn!(target: LOG_TARGET, "the file {CONFLICT_FILE} is removed, because an older version has replaced the log that it protected");
+    log::warn!("the file {CONFLICT_FILE} is removed, because an older version has replaced the log that it protected");
     disk.remove(CONFLICT_FILE)?;
     Ok(None)
 }

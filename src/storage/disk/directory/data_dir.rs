@@ -44,9 +44,6 @@ use crate::wal::segment::{WAL_DIR, sequence_of};
 use crate::wal::slots::TERM_FILE;
 use crate::wal::{OpenedLog, Wal, WalSettings};
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_disk::data_dir";
-
 /// `raftkv restore` makes the files in this folder. It is gone when the directory is complete.
 pub(super) const UNFINISHED_RESTORE: &str = "restored.new";
 /// `raftkv recover` makes the files of the new cluster in this folder.
@@ -271,7 +268,7 @@ fn remove_unfinished_recovery(path: &Path) {
     let unfinished = path.join(UNFINISHED_RECOVERY);
     match std::fs::remove_dir_all(&unfinished) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            log::warn!(target: LOG_TARGET, "{} is of no use, and can't be removed: {error}", unfinished.display());
+            log::warn!("{} is of no use, and can't be removed: {error}", unfinished.display());
         }
         _ => {}
     }

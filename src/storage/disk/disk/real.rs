@@ -25,9 +25,6 @@ use super::{Disk, DiskFile, SYNC, SYNC_DIR, check_blocks, file_error};
 use crate::directory::ownership::explained_error;
 use crate::wal::sector::{AlignedBuffer, BLOCK_BYTES};
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_disk::real";
-
 /// An existing directory. [`crate::DataDir`] makes and locks it.
 pub struct RealDisk {
     root: PathBuf,
@@ -230,7 +227,7 @@ impl DirectIo {
             return;
         }
         let path = path.display();
-        log::info!(target: LOG_TARGET, "log: {path} can't be written around the page cache here (O_DIRECT): fsyncs take a little longer");
+        log::info!("log: {path} can't be written around the page cache here (O_DIRECT): fsyncs take a little longer");
     }
 }
 

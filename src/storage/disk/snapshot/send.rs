@@ -22,9 +22,6 @@ use super::{Snapshot, Snapshots};
 use crate::error::{Damage, OpenError};
 use crate::wal::window::unreadable;
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_disk::snapshot";
-
 impl Snapshots {
     /// Reads a part for another node. If the node has begun with a snapshot that is gone, this is the first part of the
     /// newest one, if possible of those that are confirmed. `None`: all snapshots end too early.
@@ -60,7 +57,7 @@ impl Snapshots {
                 }
                 Err(error) => {
                     if let Some(what) = self.on_damaged(snapshot.last(), error.damage()?.into())? {
-                        log::warn!(target: LOG_TARGET, "{what}");
+                        log::warn!("{what}");
                     }
                 }
             }
@@ -114,7 +111,7 @@ impl Snapshots {
                 && let Some(what) =
                     self.history.lock().on_damaged(*file, &Damage::at(file.name(), offset, error.to_string()))
             {
-                log::warn!(target: LOG_TARGET, "{what}");
+                log::warn!("{what}");
             }
             offset = offset.saturating_sub(file.bytes);
             data = rest;

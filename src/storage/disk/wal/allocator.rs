@@ -45,9 +45,6 @@ use super::segment::{SEGMENT_HEADER_BYTES, Segment};
 use crate::disk::{Disk, is_full};
 use crate::limits::SEGMENTS_READY;
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_disk::allocator";
-
 /// A log with more full segments always keeps [`SEGMENTS_READY`] segments ready.
 const SHORT_LOG_SEGMENTS_MAX: u64 = 4;
 /// After the wal has waited for a segment, a short log keeps [`SEGMENTS_READY`] segments ready until it has used this many.
@@ -194,7 +191,7 @@ impl SegmentAllocator {
         match self.make_segment(self.last_sequence() + 1) {
             Ok(segment) => self.ready.push_back(segment),
             Err(error) if is_full(&error) => {
-                log::warn!(target: LOG_TARGET, "{error}; new entries wait for room");
+                log::warn!("{error}; new entries wait for room");
                 self.preparation = Some(Arc::new(SegmentPreparation::placeholder()));
             }
             Err(error) => return Err(error),
@@ -214,11 +211,11 @@ impl SegmentAllocator {
         if let Some(spare) = self.spares.take()
             && let Some(segment) = reuse_at_once(&*self.disk, spare, sequence, self.segment_bytes)?
         {
-            log::warn!(target: LOG_TARGET, "no segment was ready; segment {sequence:016x} was made from a spare while writes waited");
+            log::warn!("no segment was ready; segment {sequence:016x} was made from a spare while writes waited");
             return Ok(segment);
         }
         check_space(&*self.disk, self.segment_bytes)?;
-        log::warn!(target: LOG_TARGET, "no segment was ready; segment {sequence:016x} is made while writes wait");
+        log::warn!("no segment was ready; segment {sequence:016x} is made while writes wait");
         prepare_at_once(&*self.disk, sequence, self.segment_bytes)
     }
 

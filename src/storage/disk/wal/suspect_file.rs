@@ -25,9 +25,6 @@ use crate::directory::identity::{field, sealed};
 use crate::disk::{Disk, read_small, replace_small};
 use crate::limits::{MARKED_RANGES_MAX, SUSPECT_BYTES_MAX};
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_disk::mark";
-
 pub(crate) const SUSPECT_FILE: &str = "suspect";
 
 /// The content of the file.
@@ -84,7 +81,7 @@ impl SuspectFile {
         let bytes = match read_small(disk, SUSPECT_FILE, SUSPECT_BYTES_MAX) {
             Ok(bytes) => bytes,
             Err(error) => {
-                log::warn!(target: LOG_TARGET, "the file {SUSPECT_FILE}: {}", unreadable(error)?);
+                log::warn!("the file {SUSPECT_FILE}: {}", unreadable(error)?);
                 return Ok(Some(SuspectFile::unknown()));
             }
         };

@@ -15,7 +15,7 @@ use raftkv_interthread::events::{ConnectionId, FromNet};
 use raftkv_wire::{Hello, HelloReply, Identity};
 
 use super::link::Link;
-use super::{Arrival, InboundLink, LOG_TARGET, LinkIo, Links};
+use super::{Arrival, InboundLink, LinkIo, Links};
 use crate::peers::duplicates::{self, DuplicateDetector, Holder, LinkOwner, ProcessIdentity};
 
 /// The maximum number of different refusals that the log reports. Without this limit, any program could fill the log.
@@ -85,7 +85,7 @@ impl Links {
 
     fn log_refusal_once(&mut self, remote: SocketAddr, why: &str) {
         if self.refusals.len() < REFUSALS_LOGGED_MAX && self.refusals.insert(why.to_string()) {
-            log::warn!(target: LOG_TARGET, "net: a peer's handshake from {remote} is refused: {why}");
+            log::warn!("net: a peer's handshake from {remote} is refused: {why}");
         }
     }
 
@@ -230,7 +230,7 @@ impl Links {
         let text = duplicates::describe(peer, &holder.process, newcomer);
         let kept = if owner == LinkOwner::Newcomer { newcomer } else { &holder.process };
         if self.duplicate_warnings.allows(now) {
-            log::warn!(target: LOG_TARGET, "net: {text}. This node listens to the process at {:?} (host {})", kept.address, kept.host);
+            log::warn!("net: {text}. This node listens to the process at {:?} (host {})", kept.address, kept.host);
         }
         let text = match known.filter(|known| kept.instance == *known && holder.process.instance != newcomer.instance) {
             Some(known) => format!("{text}. The cluster keeps directory {known}, by which it knows the node"),

@@ -19,9 +19,6 @@ use crate::peers::duplicates::ProcessIdentity;
 use crate::peers::handshake;
 use crate::{LinkQueue, Urgency};
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_server::net::peers::links::connecting";
-
 pub const UNEXPECTED: &str = "it sent unexpected data";
 
 impl Links {
@@ -220,10 +217,10 @@ impl Links {
         link.state = LinkState::Waiting { until: now + pause };
         link.queue = LinkQueue::new(self.limits.link_queue_bytes_max);
         link.stalled_since = None;
-        log::debug!(target: LOG_TARGET, "net: no link to node {peer} at {}: {why}", link.dialed_address);
+        log::debug!("net: no link to node {peer} at {}: {why}", link.dialed_address);
         if is_flapping && reason == CloseReason::Broken && self.flap_warnings.allows(now) {
             let (flaps, id) = (link.flaps, self.me.id);
-            log::warn!(target: LOG_TARGET,
+            log::warn!(
                 "net: node {peer} at {} accepts this node's link and ends it again, {flaps} times in a row: {why}. \
                  Either node {peer} restarts again and again, or another process runs as node {id}, and each of the \
                  two takes the link from the other",
@@ -329,7 +326,7 @@ impl Links {
         let now = io.now();
         io.deliver(FromNet::DuplicateId { node: self.me.id, text: reason.to_string() });
         if self.duplicate_warnings.allows(now) {
-            log::warn!(target: LOG_TARGET, "net: node {peer} tells this process: {reason}");
+            log::warn!("net: node {peer} tells this process: {reason}");
         }
     }
 
@@ -348,7 +345,7 @@ impl Links {
             process,
             since: now,
         });
-        log::debug!(target: LOG_TARGET, "net: link to node {peer} at {} is up", link.dialed_address);
+        log::debug!("net: link to node {peer} at {} is up", link.dialed_address);
         if !is_same_address(&link.reported, &link.dialed_address) {
             link.reported = link.dialed_address.clone();
             let is_announced = is_same_address(&from.address, &link.dialed_address);

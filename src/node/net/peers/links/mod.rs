@@ -51,9 +51,6 @@ use crate::peers::duplicates::{DuplicateDetector, ProcessIdentity};
 use crate::warning_limit::WarningLimit;
 use crate::{Me, NetLimits, SharedRoster};
 
-/// Users' log filters rely on this name.
-pub(super) const LOG_TARGET: &str = "raftkv_server::net::peers";
-
 /// The effects of the decisions about links. No method may block, or call [`Links`] again.
 pub trait LinkIo {
     /// The time of the present event, on the clock of [`Links::deadline`].
@@ -276,7 +273,7 @@ impl Links {
             Some((inbound.connection, self.me.another_cluster(*id, inbound.cluster)?))
         };
         for (connection, why) in Vec::from_iter(self.inbound.iter().filter_map(foreign)) {
-            log::warn!(target: LOG_TARGET, "net: {why}");
+            log::warn!("net: {why}");
             self.close_inbound(io, connection, CloseReason::NotAPeer);
         }
         let other = |(id, link): (&NodeId, &Link)| Some((*id, self.me.another_cluster(*id, link.cluster())?));

@@ -20,9 +20,6 @@ use super::deferred_read::ReplyFate;
 use super::{RequestKind, RequestState, group_slots};
 use crate::{Admission, MemoryPressure, RequestQueue};
 
-/// Don't change this name: the log filters of users rely on it.
-const LOG_TARGET: &str = "raftkv_server::net::clients::request_queue";
-
 fn is_watch_page(reply: &Reply) -> bool {
     matches!(reply.result, Ok(Outcome::Changes { .. } | Outcome::WatchSet { .. }))
 }
@@ -39,10 +36,10 @@ impl RequestQueue {
             self.reply_to_later_scripts(index, &mut reply, admission);
         }
         let Some(slot) = index.and_then(|index| self.slots.get_mut(index)) else {
-            return log::error!(target: LOG_TARGET, "net: an answer for sequence {sequence}, which waits for none");
+            return log::error!("net: an answer for sequence {sequence}, which waits for none");
         };
         let RequestState::Dispatched { kind, cost_bytes, bytes } = slot.state else {
-            return log::error!(target: LOG_TARGET, "net: a second answer for sequence {sequence}");
+            return log::error!("net: a second answer for sequence {sequence}");
         };
         self.bytes.remove(bytes);
         let is_write = kind == RequestKind::Write;

@@ -13,9 +13,6 @@ use super::{ResolvedStart, listen, warnings};
 use crate::node::core::OpenedCore;
 use crate::node::settings::{Settings, memory};
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_server::node::start";
-
 /// Reports the progress while the node reads its log and loads its snapshot, if that takes long. It logs nothing before
 /// the first report. So a start that fails at once logs only its error.
 pub(super) struct RecoveryProgress {
@@ -33,7 +30,7 @@ impl RecoveryProgress {
 
     pub fn announce(&mut self) {
         if let Some(line) = self.first_line.take() {
-            log::info!(target: LOG_TARGET, "{line}");
+            log::info!("{line}");
         }
     }
 
@@ -41,7 +38,7 @@ impl RecoveryProgress {
         if self.reported_at.elapsed() >= RecoveryProgress::REPORT_INTERVAL {
             self.reported_at = Instant::now();
             self.announce();
-            log::info!(target: LOG_TARGET, "{}", progress_line(&read));
+            log::info!("{}", progress_line(&read));
         }
     }
 }
@@ -61,15 +58,15 @@ pub(super) fn log_start(resolved: &ResolvedStart, opened: &OpenedCore) {
     let ResolvedStart { settings, more, tls, .. } = resolved;
     let after_recovery = warnings::after_recovery(resolved, opened);
     for warning in settings.warnings.iter().chain(&after_recovery) {
-        log::warn!(target: LOG_TARGET, "{warning}");
+        log::warn!("{warning}");
     }
-    log::info!(target: LOG_TARGET, "log: {}", opened.report());
-    log::info!(target: LOG_TARGET, "{}", memory::describe(more));
+    log::info!("log: {}", opened.report());
+    log::info!("{}", memory::describe(more));
     let mode = tls.as_ref().map_or("off: connections are neither encrypted nor authenticated", |tls| tls.mode.as_str());
-    log::info!(target: LOG_TARGET, "TLS is {}", more.split_tls.as_ref().map_or(mode.to_string(), raftkv_net::SplitTls::describe));
-    log::info!(target: LOG_TARGET, "{}", describe_spin(opened.wakes, more.option_names));
+    log::info!("TLS is {}", more.split_tls.as_ref().map_or(mode.to_string(), raftkv_net::SplitTls::describe));
+    log::info!("{}", describe_spin(opened.wakes, more.option_names));
     if more.net_threads > 1 {
-        log::info!(target: LOG_TARGET, "{} threads serve the clients of each port", more.net_threads);
+        log::info!("{} threads serve the clients of each port", more.net_threads);
     }
     log_hold(more.hold, resolved.oldest_reader);
 }
@@ -77,12 +74,12 @@ pub(super) fn log_start(resolved: &ResolvedStart, opened: &OpenedCore) {
 fn log_hold(hold: Option<UpgradeHold>, oldest_reader: Release) {
     let Some(UpgradeHold { release, .. }) = hold else { return };
     match why_hold_has_no_effect(release, oldest_reader) {
-        Some(why) => log::warn!(target: LOG_TARGET, "{why}"),
-        None if release == Release::this_program() => log::warn!(target: LOG_TARGET,
+        Some(why) => log::warn!("{why}"),
+        None if release == Release::this_program() => log::warn!(
             "{HOLD_VARIABLE}={release} names this program's own version, so it holds only a later upgrade. It keeps no way back \
              to an earlier version"
         ),
-        None => log::info!(target: LOG_TARGET,
+        None => log::info!(
             "upgrade hold: the cluster turns on nothing that raftkv {release} can't read, until {HOLD_VARIABLE} is removed from \
              all members"
         ),

@@ -29,9 +29,6 @@ use crate::consensus::ConsensusEvent;
 use crate::event_sink::EventSink;
 use crate::limits::SCRUB_STEP_BYTES;
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_server::node::background::snapshotting";
-
 /// The pause before the next check of a log that is not durable far enough yet.
 const DURABLE_RETRY: Duration = Duration::from_millis(10);
 
@@ -134,7 +131,7 @@ impl Snapshotter {
     /// Frees the space of the history files, unless a snapshot builds on them.
     pub(super) fn remove_history(&mut self) -> Result<(), TaskFailure> {
         if self.job.is_none() {
-            log::warn!(target: LOG_TARGET, "the history files give way to the log, so a restart would lose the history; free some space");
+            log::warn!("the history files give way to the log, so a restart would lose the history; free some space");
             self.snapshots.remove_history().map_err(unremoved)?;
             self.space.unsaved_history.on_files(false);
         }
@@ -277,7 +274,7 @@ impl Snapshotter {
         let step = check.scrub.step(&mut self.snapshots, lowered!(SCRUB_STEP_BYTES));
         let step = step.map_err(|error| Task::CheckSnapshot.failed(error))?;
         if !step.damaged.is_empty() {
-            step.damaged.iter().for_each(|damaged| log::warn!(target: LOG_TARGET, "{damaged}"));
+            step.damaged.iter().for_each(|damaged| log::warn!("{damaged}"));
             self.replace_damaged(now, outbox)?;
         }
         if !step.is_finished {
@@ -312,7 +309,7 @@ impl Snapshotter {
                 Err(error) => {
                     let damaged = self.snapshots.on_damaged(newest, error);
                     let damaged = damaged.map_err(|error| Task::ReadSnapshot.failed(error))?;
-                    damaged.iter().for_each(|damaged| log::warn!(target: LOG_TARGET, "{damaged}"));
+                    damaged.iter().for_each(|damaged| log::warn!("{damaged}"));
                     self.replace_damaged(now, outbox)?;
                 }
             }
@@ -423,7 +420,7 @@ impl Snapshotter {
     fn on_taken(&mut self, now: Moment, snapshot: Snapshot, outbox: &mut impl EventSink) -> Result<(), TaskFailure> {
         let last = snapshot.last();
         let (size, took) = (mebibytes(snapshot.bytes()), brief(now.since(self.begun)));
-        log::info!(target: LOG_TARGET, "took a snapshot up to entry {}: {size}, in {took}", last.index);
+        log::info!("took a snapshot up to entry {}: {size}, in {took}", last.index);
         let added = self.snapshots.add(snapshot);
         let before = added.map_err(|error| Task::RemoveOldSnapshot.failed(error))?;
         self.on_replaced(outbox);
@@ -436,7 +433,7 @@ impl Snapshotter {
     fn on_history_repair_ended(&mut self, now: Moment, outbox: &mut impl EventSink) -> Result<(), TaskFailure> {
         self.end();
         if !self.snapshots.needs_history_repair() {
-            log::info!(target: LOG_TARGET, "the history files match the history in memory again");
+            log::info!("the history files match the history in memory again");
             outbox.to_consensus(ConsensusEvent::SnapshotRefused(None));
         }
         if !self.snapshots.has_damaged() && !self.snapshots.has_lost_one() {
@@ -456,7 +453,7 @@ impl Snapshotter {
             true => (ErrorCode::NoSpace, "make room"),
             false => (ErrorCode::NoSnapshot, "fix that"),
         };
-        log::warn!(target: LOG_TARGET, "a snapshot can't be written, so the log grows: {error}; {way_out}");
+        log::warn!("a snapshot can't be written, so the log grows: {error}; {way_out}");
         outbox.to_consensus(ConsensusEvent::SnapshotRefused(Some(format!("{error}; {way_out}"))));
         self.fail(code, format!("a snapshot can't be written: {error}; {way_out}"), outbox);
     }
@@ -477,7 +474,7 @@ impl Snapshotter {
             }
             Ok(None) if self.job.is_none() => outbox.to_consensus(ConsensusEvent::SnapshotDue),
             Ok(None) => {}
-            Err(error) => log::warn!(target: LOG_TARGET, "a snapshot can't be read for node {}: {error}", wanted.to),
+            Err(error) => log::warn!("a snapshot can't be read for node {}: {error}", wanted.to),
         }
     }
 

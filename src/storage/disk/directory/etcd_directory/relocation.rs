@@ -30,9 +30,6 @@ use crate::disk::read_only::ReadOnlyDisk;
 use crate::disk::real::sync_directory;
 use crate::error::OpenError;
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_disk::etcd_directory::relocation";
-
 const NEW_MEMBER: &str = "member.new";
 const UNFINISHED_NODE_FOLDER: &str = "raftkv.unfinished";
 
@@ -49,8 +46,8 @@ pub fn relocate(path: &Path) -> Result<(), OpenError> {
     if let Err(error) = begin(path) {
         // The node can't use the space of a folder that has no effect.
         drop(remove(&path.join(NEW_MEMBER)));
-        log::warn!(target: LOG_TARGET,
-             "the data stay outside of {}/{MEMBER}, so wipe and copy the whole directory: {error}",
+        log::warn!(
+            "the data stay outside of {}/{MEMBER}, so wipe and copy the whole directory: {error}",
             path.display()
         );
         return Ok(());
@@ -126,7 +123,7 @@ fn move_files(path: &Path) -> Result<(), OpenError> {
         if is_movable(&from)
             && let Err(error) = rename(&from, &to)
         {
-            log::warn!(target: LOG_TARGET, "{} stays outside of {}: {error}", from.display(), member.display());
+            log::warn!("{} stays outside of {}: {error}", from.display(), member.display());
         }
     }
     sync_directory(&member)?;
@@ -137,7 +134,7 @@ fn move_files(path: &Path) -> Result<(), OpenError> {
     complete_move(&unfinished, &member.join(NODE_FOLDER))?;
     sync_directory(&member)?;
     remove(&path.join(LOCK_FILE))?;
-    log::info!(target: LOG_TARGET, "the data have moved into {}; a wipe or a copy of that folder now covers them", member.display());
+    log::info!("the data have moved into {}; a wipe or a copy of that folder now covers them", member.display());
     Ok(())
 }
 

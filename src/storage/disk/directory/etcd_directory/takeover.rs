@@ -38,9 +38,6 @@ use crate::disk::{Disk, file_error};
 use crate::error::OpenError;
 use crate::wal::segment::WAL_DIR;
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_disk::etcd_directory::takeover";
-
 /// Where a node without data puts its files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Layout {
@@ -282,8 +279,8 @@ impl TakeoverDirectory {
             relocation::relocate(&self.path)?;
         }
         if flat::has_node(&self.path) {
-            log::warn!(target: LOG_TARGET,
-                 "the data are beside {}, not in it, so wipe and copy the whole data directory. They move at the first restart after \
+            log::warn!(
+                "the data are beside {}, not in it, so wipe and copy the whole data directory. They move at the first restart after \
                  all members run version 0.3.2 or later (raftkv manual runbooks)",
                 self.member.display()
             );

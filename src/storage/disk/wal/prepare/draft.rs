@@ -11,9 +11,6 @@ use crate::disk::{Disk, DiskFile};
 use crate::wal::reuse::{CheckStep, PreviousUse, Spare, SpareCheck};
 use crate::wal::segment::{SEGMENT_HEADER_BYTES, Segment, WAL_DIR, encode_header, segment_name, zero_pieces};
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_disk::prepare::draft";
-
 /// A write of the wal may wait for one piece of zeros. Beside pieces of 256 KiB, the p99 of a single writer is twice as long.
 /// Smaller pieces would take more of a rented volume's operations.
 const PACED_PIECE_BYTES: usize = 64 * 1024;
@@ -137,7 +134,7 @@ impl SegmentDraft {
     /// Removes the file after an error, because others need its space. If that fails too, the next start removes it.
     pub fn discard(&self, disk: &dyn Disk, error: &io::Error) {
         if self.is_unchecked() {
-            log::warn!(target: LOG_TARGET, "a dropped segment is removed instead of reused: {error}");
+            log::warn!("a dropped segment is removed instead of reused: {error}");
         }
         if !matches!(self.stage, DraftStage::Absent) {
             let _ = disk.remove(&self.name);

@@ -22,9 +22,6 @@ use super::segment::{Segment, segment_name};
 use crate::disk::Disk;
 use crate::limits::SLOW_FREEING_SPACE_BYTES_MIN;
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_disk::prepare";
-
 /// A durable segment that waits for its first batch.
 pub struct PreparedSegment {
     /// `None` if the wal has taken over the job.
@@ -318,10 +315,10 @@ pub(super) fn remove_prepared(disk: &dyn Disk, sequence: u64) {
     let name = segment_name(sequence);
     match disk.remove(&name) {
         Ok(()) => {
-            log::info!(target: LOG_TARGET, "{name} was prepared for later; it is removed, since the disk is full")
+            log::info!("{name} was prepared for later; it is removed, since the disk is full")
         }
         Err(error) => {
-            log::warn!(target: LOG_TARGET, "{name} was prepared for later, and can't be removed to make room: {error}")
+            log::warn!("{name} was prepared for later, and can't be removed to make room: {error}")
         }
     }
 }

@@ -42,9 +42,6 @@ use crate::disk::{Disk, may_write_again};
 use crate::error::{Damage, OpenError};
 use crate::snapshot::{FoundSnapshots, LoadedState, Loading, LoadingStep};
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_disk::recovery";
-
 /// The findings and actions of recovery, for the operator's log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecoveryReport {
@@ -129,7 +126,7 @@ pub(crate) fn recover(
             {
                 // The start fails for lack of space, whether the removal succeeds or not.
                 if let Err(error) = give_up_unused(&**disk, last) {
-                    log::info!(target: LOG_TARGET, "{} is not removed to make room: {error}", segment_name(last));
+                    log::info!("{} is not removed to make room: {error}", segment_name(last));
                 }
             }
             settled

@@ -17,9 +17,6 @@ use crate::disk::{Disk, remove_if_there};
 use crate::limits::SLOW_FREEING_SPACE_BYTES_MIN;
 use crate::wal::map::LogMap;
 
-/// Users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_disk::reuse::spares";
-
 /// A dropped segment.
 pub(crate) struct Spare {
     /// The name of an obsolete file, which every start removes.
@@ -100,7 +97,7 @@ impl SpareSegments {
 
     fn remove(&self, spare: &Spare) {
         if let Err(error) = remove_if_there(&*self.disk, &spare.name) {
-            log::warn!(target: LOG_TARGET, "a spare segment stays until the next start: {error}");
+            log::warn!("a spare segment stays until the next start: {error}");
         }
     }
 
