@@ -1,22 +1,10 @@
 //! Resolves the names of pages, their abbreviations, and links such as `keys.md#expiry`.
 
-use raftkv_manual::{CURRENT_PAGES, moved_to};
+use raftkv_manual::{CURRENT_PAGES, PAGES, Page, moved_to};
 
 use super::full_reference::all_sections;
 use super::section::Section;
 use crate::output::print_error;
-
-/// The pages that each release has added, from 0.2.0 on. An abbreviation keeps the meaning that it had first.
-const RELEASED_NAMES: [&str; 6] = [
-    "backups cluster commands configuration data durability embedding etcd expiry export history http installing leader \
-     limits lines locks members monitoring programs recovery redis retries service tls transactions troubleshooting \
-     tuning watches",
-    "audit channels containers glossary kubernetes scripts sizing slow undo users",
-    "etcd-flags live-page overload production swap takeover upgrades",
-    "go helm how-it-works on-call python reference runbooks",
-    "changes clients coordination formats keys messages metrics security start",
-    "etcd-operations older-versions protocols questions quick-reference",
-];
 
 /// The sections that a name or a link stands for. The result is empty if `wanted` names no page.
 pub fn resolve(wanted: &str) -> Result<Vec<Section>, String> {
@@ -44,26 +32,22 @@ pub fn resolve(wanted: &str) -> Result<Vec<Section>, String> {
     Ok(found)
 }
 
-/// The name of the present or former page that begins with `start`.
+/// The name of the page that begins with `start`. Unless `start` is a whole name, present pages go before former ones.
 fn complete(start: &str) -> Result<Option<&str>, String> {
     if !sections_named(start).is_empty() {
         return Ok(Some(start));
     }
-    let released = RELEASED_NAMES.iter().map(|names| Vec::from_iter(names.split(' ')));
-    let present = CURRENT_PAGES.iter().map(|page| page.name).collect();
-    let mut matches: Vec<&str> = Vec::new();
-    for names in released.chain([present]) {
-        matches.extend(names.into_iter().filter(|name| name.starts_with(start)));
-        if let [name] = matches[..] {
-            return Ok(Some(name));
-        }
+    let matching =
+        |pages: &[Page]| Vec::from_iter(pages.iter().map(|page| page.name).filter(|name| name.starts_with(start)));
+    let mut names = matching(CURRENT_PAGES);
+    if names.is_empty() {
+        names = matching(PAGES);
     }
-    if matches.is_empty() {
-        return Ok(None);
+    if names.len() > 1 {
+        names.sort_unstable();
+        return Err(format!("several pages begin with {start:?}: {}", names.join(", ")));
     }
-    matches.sort_unstable();
-    matches.dedup();
-    Err(format!("several pages begin with {start:?}: {}", matches.join(", ")))
+    Ok(names.pop())
 }
 
 /// A whole page, or the sections that have the content of a former page.
@@ -92,27 +76,18 @@ mod tests {
     }
 
     #[test]
-    fn each_name_and_abbreviation_of_each_release_opens_the_content_of_its_page() {
-        let mut release: Vec<&str> = Vec::new();
-        for (added, page_count) in RELEASED_NAMES.iter().zip([29, 39, 46, 53, 62, 67]) {
-            release.extend(added.split(' '));
-            assert_eq!(release.len(), page_count);
-            for name in &release {
-                let moved = moved_to(name);
-                assert_eq!(links(name), if moved.is_empty() { vec![name.to_string()] } else { moved });
-                let is_unique = |start: &&str| release.iter().filter(|other| other.starts_with(start)).count() == 1;
-                for start in (1..name.len()).map(|length| &name[..length]).filter(is_unique) {
-                    assert_eq!(complete(start), Ok(Some(*name)), "{start}");
-                }
-            }
+    fn the_name_of_each_present_or_former_page_opens_its_content() {
+        for Page { name, .. } in PAGES {
+            let moved = moved_to(name);
+            assert_eq!(links(name), if moved.is_empty() { vec![name.to_string()] } else { moved });
         }
     }
 
     #[test]
-    fn a_new_page_takes_only_the_free_abbreviations() {
-        assert_eq!(links("se"), ["production#packages-and-systemd"]);
-        assert_eq!(links("sec"), ["security"]);
-        assert!(resolve("co").unwrap_err().ends_with("commands, configuration, containers, coordination"));
+    fn an_abbreviation_opens_a_present_page_before_a_former_one() {
+        assert_eq!(links("se"), ["security"]);
+        assert_eq!(links("ser"), ["production#packages-and-systemd"]);
+        assert!(resolve("co").unwrap_err().ends_with(": commands, containers, coordination"));
     }
 
     #[test]
