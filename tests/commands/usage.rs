@@ -468,7 +468,7 @@ fn a_node_too_old_for_snapshots_is_told_apart() {
 #[test]
 fn a_cluster_too_old_to_change_its_members_is_told_apart() {
     let server = server();
-    for arguments in [&["member", "list"][..], &["member", "remove", "1"], &["members", "add", "2=localhost:5002"]] {
+    for arguments in [&["member", "list"][..], &["member", "remove", "1"], &["member", "add", "2=localhost:5002"]] {
         let output = raftkv(&server, arguments, b"");
         let said = String::from_utf8(output.stderr).unwrap();
         assert_eq!((output.status.code(), output.stdout.len()), (Some(1), 0), "{said}");

@@ -142,12 +142,9 @@ enum Command {
     Status(status::StatusArgs),
     Slow(slow::SlowArgs),
     Ready(ready::ReadyArgs),
-    #[command(alias = "members")]
     Member(member::MemberArgs),
     Transfer(transfer::HandoverArgs),
-    #[command(alias = "users")]
     User(user::UserArgs),
-    #[command(alias = "roles")]
     Role(role::RoleArgs),
     Quota(quota::QuotaArgs),
     Redis(redis::RedisArgs),

@@ -78,7 +78,7 @@ fn an_import_takes_no_key_from_its_lease() {
     site.succeed("mkdir files; printf 1 > files/new");
     site.expect("raftkv import files --prefix lock/ --delete --yes", 0, "1 to delete.\n1 key has no file");
     assert_eq!(site.succeed("raftkv list lock/"), format!("lock/a/{lease}\nlock/new\n"));
-    site.succeed(&format!("raftkv lease revoke {lease}"));
+    site.succeed(&format!("raftkv lease end {lease}"));
     assert_eq!(site.succeed("raftkv list lock/"), "lock/new\n");
 }
 

@@ -1,6 +1,6 @@
 //! Keeps only those of clap's similar names that correct a typing error.
 //!
-//! clap also offers names with another meaning: `--if-exists` for `--if-not-exists`, or `lease revoke` for `lease renew`.
+//! clap also offers names with another meaning: `--if-exists` for `--if-not-exists`, or `restore` for `restart`.
 
 use clap::Error;
 use clap::error::{ContextKind, ContextValue};

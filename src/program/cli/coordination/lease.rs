@@ -47,7 +47,6 @@ enum LeaseVerb {
     /// Renews the lease for one full TTL
     Keep(NamedLease),
     /// Ends the lease, and deletes its keys
-    #[command(alias = "revoke")]
     End(NamedLease),
     /// Prints the time that the lease has left and the number of its keys. Without such a lease, only a terminal gets (nil)
     Show {
@@ -57,7 +56,6 @@ enum LeaseVerb {
         absent: NoTimeArgs,
     },
     /// Lists the leases, with their TTL, remaining time, number of keys and owner
-    #[command(alias = "ls")]
     #[command(after_help = "\
 With authentication on, root sees all leases, and each other user sees only its own. --json prints one object a line.
 

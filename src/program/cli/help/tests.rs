@@ -66,7 +66,7 @@ fn the_help_of_the_program_lists_each_command_once_and_the_demo_first() {
 #[test]
 fn each_way_to_ask_gives_the_notes_of_the_same_command() {
     for line in
-        ["raftkv member add -h", "raftkv help member add", "raftkv members help add", "raftkv member add 4=a:1 -h"]
+        ["raftkv member add -h", "raftkv help member add", "raftkv member help add", "raftkv member add 4=a:1 -h"]
     {
         let text = help_text(line, 80);
         assert_eq!(text.matches("\n  raftkv member add 4=four:5001\n").count(), 1, "{line}: {text}");

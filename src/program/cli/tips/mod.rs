@@ -70,6 +70,7 @@ const OTHER_COMMANDS: &[ForeignCommand] = &[
     ("stat KEY", Noted("get --json {KEY}", "raftkv status shows the cluster")),
     ("undo PREFIX|rollback PREFIX", Noted("revert {PREFIX} --to WHEN", "see raftkv manual undo")),
     ("cas", Nothing("raftkv put --if-value OLD KEY NEW replaces only the expected value")),
+    ("member rm|member del|member delete", Nothing("raftkv member remove ID removes a member")),
     ("unlock", Nothing("raftkv lock releases its lock when its command ends; see raftkv manual locks")),
     ("trace", Nothing("add --trace to a command, as in raftkv put --trace")),
     ("quit|exit", Nothing("each call of raftkv runs one command and ends; raftkv client opens a prompt")),

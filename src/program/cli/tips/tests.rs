@@ -62,7 +62,7 @@ fn a_command_of_etcdctl_is_translated_with_its_arguments() {
         ("lease timetolive 17", "lease show 23"),
         ("lease keep-alive --once 17", "lease keep 23"),
         ("lease revoke 17 -w simple", "lease end 23"),
-        ("--server a lease revoke 17", "lease end 17 --server a"),
+        ("--server a member remove 17", "member remove 17 --server a"),
         ("move-leader 10", "transfer 16"),
         ("get a --prefix --count-only --limit 1", "list a --count"),
         ("watch a --key k.pem --cert c.pem", "watch --key a --certs DIR"),

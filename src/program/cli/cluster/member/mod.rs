@@ -52,11 +52,9 @@ pub struct MemberArgs {
 
 #[derive(Subcommand, Debug)]
 enum MemberCommand {
-    #[command(alias = "ls")]
     List(ListArgs),
     Add(AddArgs),
     /// Removes a member, even if it is dead or is the leader
-    #[command(aliases = ["rm", "delete"])]
     #[command(after_help = "\
 The removed node stops serving clients, and the cluster never accepts its data directory again. Without TLS, a node \
 with an empty directory may reuse the id. With TLS, the cluster refuses the id, so give a new node another id.
