@@ -425,40 +425,40 @@ fn status_shows_a_row_for_each_node() {
 }
 
 #[test]
-fn a_node_too_old_to_measure_is_told_apart() {
+fn a_node_that_refuses_its_latencies_is_named_with_its_reason() {
     let server = server();
     let output = raftkv(&server, &["status", "--latency"], b"");
     let said = String::from_utf8(output.stderr).unwrap();
     assert_eq!((output.status.code(), output.stdout.len()), (Some(1), 0), "{said}");
-    assert!(said.contains("node 1 at 127.0.0.1:") && said.contains("runs a version (test) that does not"), "{said}");
+    assert!(said.contains("node 1 at 127.0.0.1:") && said.contains("sent no latencies: no operation"), "{said}");
     let (status, json) = run(&server, &["status", "--latency", "--json"]);
     let json: serde_json::Value = serde_json::from_str(&json).unwrap();
     let node = &json["nodes"][0];
     assert_eq!((status, &node["role"], &node["error"]["code"]), (1, &"leader".into(), &"bad_frame".into()));
-    assert!(node["why_silent"].as_str().unwrap().contains("a newer one does"), "{node}");
+    assert!(node["why_silent"].as_str().unwrap().contains("sent no latencies"), "{node}");
     let one = ["status", "--latency", "--only", "--timeout-ms", "50", "--server"];
     assert_eq!(run("", &[&one[..], &[&nobody()]].concat()).0, 3, "unreachable");
     assert_eq!(run(&server, &["status", "--only"]).0, 2, "usage");
 }
 
 #[test]
-fn a_node_too_old_for_slow_requests_and_traces_says_so_and_still_answers() {
+fn a_refusal_of_slow_requests_fails_but_a_refused_trace_does_not_fail_the_write() {
     let server = server();
     let slow = raftkv(&server, &["slow"], b"");
     let said = String::from_utf8(slow.stderr).unwrap();
-    assert!(slow.status.code() == Some(1) && said.contains("runs an older version"), "{said}");
+    assert!(slow.status.code() == Some(1) && said.contains("sent no slow requests: no operation"), "{said}");
     let traced = raftkv(&server, &["put", "--trace", "a", "1"], b"");
     let said = String::from_utf8(traced.stderr).unwrap();
-    assert!(traced.status.success() && traced.stdout.starts_with(b"OK\n") && said.contains("older version"), "{said}");
+    assert!(traced.status.success() && traced.stdout.starts_with(b"OK\n") && said.contains("sent no trace"), "{said}");
 }
 
 #[test]
-fn a_node_too_old_for_snapshots_is_told_apart() {
+fn a_node_that_refuses_a_snapshot_is_named_with_its_reason() {
     let server = server();
     let output = raftkv(&server, &["snapshot"], b"");
     let said = String::from_utf8(output.stderr).unwrap();
     assert_eq!((output.status.code(), output.stdout.len()), (Some(1), 0), "{said}");
-    assert!(said.contains("node 1 runs an older version of raftkv, which takes no snapshots"), "{said}");
+    assert!(said.contains("node 1 took no snapshot: no operation"), "{said}");
     let (status, json) = piped(&server, &["client", "--json"], b"snapshot\n");
     let json: serde_json::Value = serde_json::from_str(&json).unwrap();
     assert_eq!((status, &json["id"], &json["error"]["code"]), (1, &1.into(), &"bad_frame".into()));
@@ -466,13 +466,13 @@ fn a_node_too_old_for_snapshots_is_told_apart() {
 }
 
 #[test]
-fn a_cluster_too_old_to_change_its_members_is_told_apart() {
+fn a_command_that_the_nodes_do_not_know_asks_for_an_upgrade() {
     let server = server();
     for arguments in [&["member", "list"][..], &["member", "remove", "1"], &["member", "add", "2=localhost:5002"]] {
         let output = raftkv(&server, arguments, b"");
         let said = String::from_utf8(output.stderr).unwrap();
         assert_eq!((output.status.code(), output.stdout.len()), (Some(1), 0), "{said}");
-        assert!(said.contains("bad_frame: ") && said.contains("update all nodes to version 0."), "{said}");
+        assert!(said.contains("bad_frame: ") && said.contains("upgrade all nodes"), "{said}");
     }
     let (status, json) = run(&server, &["member", "list", "--json"]);
     let json: serde_json::Value = serde_json::from_str(&json).unwrap();

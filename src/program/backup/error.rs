@@ -3,7 +3,6 @@
 use std::io;
 use std::path::PathBuf;
 
-use raftkv_api::ErrorCode;
 use raftkv_client::Error as ClientError;
 use raftkv_disk::ImageError;
 
@@ -41,11 +40,6 @@ impl From<ClientError> for BackupError {
 impl BackupError {
     pub(crate) fn is_login_refusal(&self) -> bool {
         matches!(self, BackupError::NoImage(error) if error.is_login_refusal())
-    }
-
-    /// Whether the nodes run an older version, which does not know the request.
-    pub fn is_unsupported(&self) -> bool {
-        matches!(self, BackupError::NoImage(error) if error.is(ErrorCode::BadFrame))
     }
 }
 

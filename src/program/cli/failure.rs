@@ -42,10 +42,6 @@ impl From<Error> for Failure {
     fn from(error: Error) -> Failure {
         let message = match &error {
             Error::Interrupted => "a signal has ended the command".to_string(),
-            error if output::is_from_older_node(error) => {
-                "the nodes run an older version of raftkv, which lacks the requests of this command; update all of them"
-                    .to_string()
-            }
             error => output::sentence(error),
         };
         Failure { exit: Exit::from(&error), code: error.code().to_string(), message, applied: error.applied() }

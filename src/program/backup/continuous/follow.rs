@@ -68,8 +68,6 @@ pub enum FollowError {
     Resume(#[from] ResumeError),
     #[error(transparent)]
     OtherHistory(OtherHistory),
-    #[error("the nodes run an older version of raftkv, which gives no changes; upgrade the cluster")]
-    Unsupported,
     /// The cluster has refused the login or the rights of the first poll.
     #[error(transparent)]
     Denied(BackupError),
@@ -295,9 +293,6 @@ impl FollowService {
                     next_turn
                 }
                 Err(BackupError::Interrupted) => break,
-                Err(failure) if self.node_clock.is_none() && failure.is_unsupported() => {
-                    return Err(FollowError::Unsupported);
-                }
                 Err(failure) if self.node_clock.is_none() && lacks_access(&failure) => {
                     return Err(FollowError::Denied(failure));
                 }
@@ -311,7 +306,7 @@ impl FollowService {
                 Err(failure) => {
                     // An operator can repair each of these causes, such as a full disk, while the service runs.
                     if self.policy.on_failure(Cause::Temporary, Instant::now()).should_report {
-                        log::error!("no changes are stored: {}; the attempts go on", self.explain(&failure));
+                        log::error!("no changes are stored: {}; the attempts go on", self.host.explain(&failure));
                     }
                     Instant::now() + RETRY_PAUSE
                 }
@@ -324,10 +319,6 @@ impl FollowService {
         }
         log::info!("stopped");
         result
-    }
-
-    fn explain(&self, failure: &BackupError) -> String {
-        if failure.is_unsupported() { FollowError::Unsupported.to_string() } else { self.host.explain(failure) }
     }
 
     /// Fails while the directory is lost.

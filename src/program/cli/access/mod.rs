@@ -87,9 +87,6 @@ fn show(server: &ServerArgs, object: &Value, text: &str) -> Exit {
 
 fn fail(server: &ServerArgs, error: &Error) -> Exit {
     let said = match error {
-        error if output::is_from_older_node(error) => {
-            "the nodes run an older version of raftkv, which has no users; update all of them".to_string()
-        }
         Error::OutcomeUnknown { address, why } => {
             format!("the change may have been made, {address}: {why}; list the state before you repeat it")
         }

@@ -93,9 +93,6 @@ pub fn exit_status(failure: &BackupError) -> Exit {
 /// The failure as one sentence, with the way out.
 pub fn explain(failure: &BackupError) -> String {
     match failure {
-        _ if failure.is_unsupported() => {
-            "the nodes run an older version of raftkv, which gives no backups; update them".to_string()
-        }
         BackupError::NoImage(error @ raftkv_client::Error::Refused(_)) => {
             format!("{}: {}", error.code(), sentence(error))
         }

@@ -67,7 +67,7 @@ fn fail(directory: &str, error: &FollowError) -> Exit {
             let way_out = "restore the cluster from this directory, or give the present data a new directory";
             (format!("{directory}: {why}; {way_out}"), Exit::Refused)
         }
-        FollowError::Io(_) | FollowError::Unsupported => (error.to_string(), Exit::Refused),
+        FollowError::Io(_) => (error.to_string(), Exit::Refused),
     };
     print_error(&message);
     exit

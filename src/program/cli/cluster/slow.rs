@@ -29,7 +29,7 @@ Examples:
   raftkv slow
   raftkv slow --json | jq -r '.nodes[].requests[]?.cause' | sort | uniq -c
 
-Exit status: 0 all nodes have answered, 1 a node has refused or is too old, 3 a node can't be reached.")]
+Exit status: 0 all nodes have answered, 1 a node has refused, 3 a node can't be reached.")]
 pub struct SlowArgs {
     #[command(flatten)]
     server: ServerArgs,
@@ -74,14 +74,10 @@ fn ask_all(client: &Client, nodes: Vec<Seen>) -> Vec<NodeList> {
 /// The exit status and the reason, if a node sent no list.
 fn why_silent(NodeList { seen, answer }: &NodeList) -> Option<(Exit, String)> {
     let name = seen.id.map_or("the node".to_string(), |id| format!("node {id}")) + " at " + &seen.address;
-    match (answer, &seen.status) {
-        (Ok(list), _) if list.threshold.is_none() => Some((Exit::Refused, format!("{name} runs with --no-stages"))),
-        (Ok(_), _) => None,
-        (Err(error), Ok(status)) if output::is_from_older_node(error) => Some((
-            Exit::Refused,
-            format!("{name} runs an older version ({}), which keeps no slow requests", status.version),
-        )),
-        (Err(error), _) => Some((Exit::from(error), format!("{name} sent no slow requests: {}", error.why()))),
+    match answer {
+        Ok(list) if list.threshold.is_none() => Some((Exit::Refused, format!("{name} runs with --no-stages"))),
+        Ok(_) => None,
+        Err(error) => Some((Exit::from(error), format!("{name} sent no slow requests: {}", error.why()))),
     }
 }
 

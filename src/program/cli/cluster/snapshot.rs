@@ -112,9 +112,6 @@ fn outcome(TakenSnapshot { index, revision, keys, bytes, .. }: &TakenSnapshot) -
 
 fn why(name: &str, error: &Error) -> String {
     match error {
-        error if output::is_from_older_node(error) => {
-            format!("{name} runs an older version of raftkv, which takes no snapshots; update it")
-        }
         Error::Timeout { .. } => format!("{name} has not finished its snapshot in time, and continues by itself"),
         Error::Interrupted => format!("interrupted; {name} continues its snapshot by itself"),
         error => format!("{name} took no snapshot: {}", error.message()),

@@ -287,24 +287,13 @@ impl NodeFacts {
         for (name, text) in files {
             match text {
                 Ok(text) => entries.push((name, text)),
-                Err(error) => {
-                    missing.push_str(&format!("{name}: {}\n", raftkv_wire::sentence(&why(error, &status.version))))
-                }
+                Err(error) => missing.push_str(&format!("{name}: {}\n", raftkv_wire::sentence(&error.why()))),
             }
         }
         if !missing.is_empty() {
             entries.push(("missing.txt", missing));
         }
         entries
-    }
-}
-
-fn why(error: &Error, version: &str) -> String {
-    match error {
-        error if output::is_from_older_node(error) => {
-            format!("the node runs an older version ({version}), which can't answer this")
-        }
-        error => error.why(),
     }
 }
 
@@ -379,7 +368,7 @@ mod tests {
         assert_eq!(text("node3/unreachable.txt"), "c:1: connection refused\n");
         let reasons: Vec<&str> = text("node2/missing.txt").lines().collect();
         assert_eq!(reasons.len(), 5);
-        assert_eq!(reasons[0], "latency.json: the node runs an older version (1), which can't answer this");
+        assert_eq!(reasons[0], "latency.json: no operation that this version knows");
         assert!(text("cluster.txt").contains("last backup: none that these nodes know of"));
         for name in ["cluster.txt", "client.txt", "nodeN/status.json", "nodeN/log.txt", "nodeN/missing.txt"] {
             assert!(text("README.txt").contains(name), "{name} is not described");

@@ -12,7 +12,7 @@ use serde_json::json;
 use super::status::{await_leader, storage};
 use crate::arguments::client::ServerArgs;
 use crate::output::{emit, emit_json, print_error};
-use crate::{Exit, VERSION, output};
+use crate::{Exit, output};
 
 /// The time for each answer about priorities. The hand-over is complete by then, so a silent node must not hold up the command.
 const PRIORITIES_TIMEOUT: Duration = Duration::from_millis(500);
@@ -97,10 +97,6 @@ fn await_election(client: &mut Client, wanted: Option<NodeId>, until: Instant) -
 
 fn fail(error: &Error, json: bool) -> Exit {
     let said = match error {
-        error if output::is_from_older_node(error) => format!(
-            "the leader runs an older version of raftkv, which can't hand over; update it to version {} or a later one",
-            *VERSION
-        ),
         Error::OutcomeUnknown { address, .. } => {
             format!("{address} has not confirmed the hand-over in time; raftkv status --wait shows which node leads")
         }

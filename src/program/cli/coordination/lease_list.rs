@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use raftkv_api as api;
 use raftkv_api::lease_list::{LeasePage, ListedLease};
-use raftkv_api::{ErrorCode, Instruction, InstructionResult, Outcome};
+use raftkv_api::{Instruction, InstructionResult, Outcome};
 use raftkv_base::LeaseId;
 use raftkv_client::{Client, Error};
 use raftkv_wire::{Quotes, key_text};
@@ -28,7 +28,7 @@ pub fn run(server: &ServerArgs) -> Exit {
     while let Some(after) = next_after {
         let page = match ask(&mut client, after) {
             Ok(page) => page,
-            Err(error) => return output::fail(&error, &sentence(&error), json),
+            Err(error) => return output::fail(&error, &output::sentence(&error), json),
         };
         let mut out = BytesMut::new();
         if is_empty && !json && !page.leases.is_empty() {
@@ -53,16 +53,6 @@ fn ask(client: &mut Client, after: LeaseId) -> Result<LeasePage, Error> {
         return Ok(*page);
     }
     Err(Error::Refused(api::Error::unexpected_reply()))
-}
-
-fn sentence(error: &Error) -> String {
-    if output::is_from_older_node(error) || error.is(ErrorCode::UpgradeNeeded) {
-        return "the node or its leader runs an older version of raftkv, which has no list of leases; update the nodes. \
-                An older node also takes a leader with a hold at 0.3.1 for such a version, so ask the leader. \
-                Otherwise, raftkv expiry KEY shows the lease of a key"
-            .to_string();
-    }
-    output::sentence(error)
 }
 
 fn cells(lease: &ListedLease, style: Style) -> [String; 5] {

@@ -202,18 +202,6 @@ pub(super) fn write_and_note_deletes(
     (exit, deleted.into_inner())
 }
 
-/// Only a cluster with an older member or a hold refuses a lone range delete for its size. An older leader names no command.
-fn advise_on_large_range(request: &Request, error: &Error) {
-    let is_too_large = error.is(ErrorCode::TooManyKeys) || error.is(ErrorCode::TransactionTooLarge);
-    if is_too_large && request.describe().is_lone_range_delete() {
-        print_error(
-            "a member runs an older version, or holds the upgrade; finish the upgrade, or delete the keys one by one, which is not atomic: \
-             raftkv list -e PREFIX | sed 's/^/DELETE /' | raftkv client. Give both commands the same --server, --certs and \
-             login as this one. For a range, list with --from and --before",
-        );
-    }
-}
-
 fn has_deleted_nothing(outcome: &Outcome) -> bool {
     matches!(outcome, Outcome::Deleted { existed: false, .. })
         || matches!(
@@ -257,11 +245,7 @@ fn send(
     match client.call(request) {
         Ok(outcome) if is_absent(&outcome) => Exit::Absent,
         Ok(outcome) => print_written(request, outcome, form, format),
-        Err(error) => {
-            let exit = failed(&error, format);
-            advise_on_large_range(request, &error);
-            exit
-        }
+        Err(error) => failed(&error, format),
     }
 }
 

@@ -41,11 +41,7 @@ impl TraceArgs {
 /// the client's own work.
 pub fn end(client: &mut Client, format: Format, command_took: Option<Duration>) -> BytesMut {
     let timelines = client.end_trace().unwrap_or_else(|error| {
-        if output::is_from_older_node(&error) {
-            print_error("the node runs an older version, which traces no requests");
-        } else {
-            print_error(&format!("the node sent no trace: {}", error.message()));
-        }
+        print_error(&format!("the node sent no trace: {}", error.message()));
         Vec::new()
     });
     let mut out = BytesMut::new();

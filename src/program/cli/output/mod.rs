@@ -173,6 +173,10 @@ pub fn sentence(error: &Error) -> String {
         _ if error.is(ErrorCode::LoginRequired) => {
             format!("{}: use --user NAME or --token-file FILE, or LOGIN at the prompt", error.message())
         }
+        _ if is_from_older_node(error) => {
+            "a node runs an older version of raftkv, which lacks a request of this command; upgrade all nodes"
+                .to_string()
+        }
         _ => error.message(),
     }
 }

@@ -122,10 +122,6 @@ fn ask(mut client: Client, me: Me, may_rejoin: bool, shared: &SharedState, ends:
 fn reason(error: &Error) -> String {
     match error {
         Error::OutcomeUnknown { address, why } => format!("{address}: {why}"),
-        Error::Refused(refusal) if refusal.code == ErrorCode::BadFrame => {
-            "the cluster runs an older version of raftkv, which can't take in new nodes; update all its nodes first"
-                .to_string()
-        }
         error => error.message(),
     }
 }

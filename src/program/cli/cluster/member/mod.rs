@@ -21,7 +21,7 @@ use crate::arguments::client::{ServerArgs, ServerList};
 use crate::arguments::units::Unit;
 use crate::input::interrupt::Interrupt;
 use crate::output::{emit, emit_json, print_error};
-use crate::{Exit, VERSION, output};
+use crate::{Exit, output};
 
 pub mod listing;
 mod losses;
@@ -339,11 +339,6 @@ fn fail(error: &Error, json: bool) -> Exit {
 
 fn sentence(error: &Error) -> String {
     match error {
-        error if output::is_from_older_node(error) => format!(
-            "the cluster runs an older version of raftkv, which can't change its members; update all nodes to version {} or a \
-             later one",
-            *VERSION
-        ),
         Error::OutcomeUnknown { address, why } => {
             format!("{address}: {why}; raftkv member list shows whether the change takes effect")
         }

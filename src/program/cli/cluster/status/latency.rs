@@ -48,14 +48,9 @@ fn name(seen: &Seen) -> String {
 /// The exit status and the reason if a node sent no latencies.
 fn why_silent(NodeLatency { seen, answer }: &NodeLatency) -> Option<(Exit, String)> {
     let name = name(seen);
-    let version = seen.status.as_ref().map_or("unknown", |status| &status.version);
     match answer {
         Ok(latency) if latency.stages.is_empty() => Some((Exit::Refused, format!("{name} runs with --no-stages"))),
         Ok(_) => None,
-        Err(error) if output::is_from_older_node(error) => Some((
-            Exit::Refused,
-            format!("{name} runs a version ({version}) that does not measure the stages of requests; a newer one does"),
-        )),
         Err(error) => Some((Exit::from(error), format!("{name} sent no latencies: {}", error.message()))),
     }
 }

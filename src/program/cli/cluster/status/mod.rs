@@ -70,7 +70,7 @@ Columns:
 
 Without a leader, a message names the next step.
 
-Columns of the second table, which nodes of older versions lack:
+Columns of the second table:
   SNAPSHOT    the age of the node's newest snapshot
   LOG         the size of the log on its disk, with the space that is ready for new entries
   DATA        the memory that the keys and values take

@@ -64,11 +64,6 @@ pub fn run(server: &ServerArgs, id: NodeId, wait: Wait) -> Exit {
                 | StopSafety::NoMember(why)
                 | StopSafety::NeverSafe(why),
             ) => break (false, why),
-            Err(error) if output::is_from_older_node(&error) => {
-                let said = "the leader runs an older version of raftkv, which can't tell; raftkv status shows whether all nodes \
-                            are up and have applied the same entries";
-                return output::fail(&error, said, json);
-            }
             Err(error) => return output::fail(&error, &output::sentence(&error), json),
         }
     };

@@ -211,9 +211,6 @@ fn refused(error: &io::Error) -> Exit {
 fn why(error: &Error) -> String {
     match error {
         Error::Interrupted => "interrupted".to_string(),
-        error if output::is_from_older_node(error) => {
-            "the nodes run an older version of raftkv, which gives no exports; update them".to_string()
-        }
         error => format!("{}: {}", error.code(), output::sentence(error)),
     }
 }
