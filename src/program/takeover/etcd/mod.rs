@@ -9,7 +9,7 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `checksum`, `records`, `wal`, `requests` | the log, from its bytes up to its requests |
+//! | `records`, `wal`, `requests` | the log, from its bytes up to its requests |
 //! | `database` | the applied index, and other facts of the database |
 //! | `v2_store`, `replay` | the members; their state after the committed entries |
 //! | `unapplied` | the first entry that the database lacks |
@@ -17,7 +17,6 @@
 //! | `outdated_log` | fences a log that a takeover of version 0.3.1 has left in `--wal-dir` |
 //! | `decoders` | the entry points for fuzz tests |
 
-mod checksum;
 mod database;
 pub mod decoders;
 mod foreign_log;

@@ -9,10 +9,9 @@
 use std::io::{self, BufRead, Read};
 
 use bytes::Bytes;
+use crc32c::crc32c_append;
 use prost::Message;
 use raftkv_base::guard::{Guard, mutant};
-
-use super::checksum::crc32c;
 
 pub(super) const METADATA: i64 = 1;
 pub(super) const ENTRY: i64 = 2;
@@ -64,7 +63,7 @@ pub(super) fn read_records(
             return Ok(FileEnd::Torn);
         }
         let is_intact = |record: &WalRecord| match *crc {
-            Some(previous) => record.crc == crc32c(previous, &record.data) || mutant(Guard::EtcdRecordChecked),
+            Some(previous) => record.crc == crc32c_append(previous, &record.data) || mutant(Guard::EtcdRecordChecked),
             None => record.kind == CHECKSUM,
         };
         match WalRecord::decode(body.slice(..length as usize)).ok().filter(is_intact) {
@@ -125,7 +124,7 @@ mod tests {
         let mut crc = 7;
         for (kind, bytes) in [(CHECKSUM, 0), (ENTRY, 1000), (ENTRY, 1000), (ENTRY, 1000)] {
             let data = Bytes::from(vec![1; bytes]);
-            crc = crc32c(crc, &data);
+            crc = crc32c_append(crc, &data);
             let mut body = WalRecord { kind, crc, data }.encode_to_vec();
             let padding = body.len().next_multiple_of(8) - body.len();
             file.extend((body.len() as u64 | (0x80 + padding as u64) << 56).to_le_bytes());

@@ -16,11 +16,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use bytes::Bytes;
+use crc32c::crc32c;
 use prost::Message;
 use raftkv_base::guard::{Guard, mutant};
 use serde_json::Value;
 
-use super::checksum::crc32c;
 use super::records::invalid;
 use super::requests::{ConfChange, RequestEffect, V2Request};
 use crate::report::EtcdMember;
@@ -92,7 +92,7 @@ pub(super) struct V2Store {
 impl V2Store {
     pub fn from_snapshot(file: Bytes) -> io::Result<V2Store> {
         let SnapFile { crc, content } = SnapFile::decode(file)?;
-        if crc != crc32c(0, &content) {
+        if crc != crc32c(&content) {
             return Err(invalid("it fails its checksum"));
         }
         V2Store::from_snapshot_content(content)
