@@ -25,6 +25,7 @@ const PURE_LIBRARIES: &[&str] = &[
     "bcrypt",
     "bytes",
     "crc32fast",
+    "data-encoding",
     "itoa",
     "jiff",
     "log",

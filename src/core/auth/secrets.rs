@@ -7,8 +7,7 @@
 //!
 //! The state keeps only the BLAKE2b-256 of a program's token. Nobody can guess such a token, so it needs no slow hash.
 
-use std::fmt::Write;
-
+use data_encoding::HEXLOWER;
 use orion::hazardous::hash::blake2::blake2b::Hasher;
 use orion::hazardous::mac::blake2b::{Blake2b, SecretKey};
 use raftkv_api::access::limits::PASSWORD_BYTES_MAX;
@@ -74,15 +73,8 @@ pub fn is_usable_hash(hash: &Secret) -> bool {
     (4..=COST_MAX).contains(&cost) && rest.len() == 53 && rest.iter().all(is_digit)
 }
 
-fn hexadecimal(prefix: &str, bytes: &[u8]) -> String {
-    bytes.iter().fold(prefix.to_string(), |mut text, byte| {
-        write!(text, "{byte:02x}").expect("a string grows");
-        text
-    })
-}
-
 pub fn new_token(random: [u8; 32]) -> String {
-    hexadecimal(TOKEN_PREFIX, &random)
+    format!("{TOKEN_PREFIX}{}", HEXLOWER.encode(&random))
 }
 
 /// `None`: `token` does not have the form of a program's token.
@@ -122,7 +114,8 @@ impl TokenRules {
 
 pub(crate) fn sign_login(key: &Secret, caller: Caller, until_s: u64) -> String {
     let claim = [caller.0.to_be_bytes(), until_s.to_be_bytes()].concat();
-    hexadecimal(SIGNED_PREFIX, &[&claim[..], &keyed_hash(key, &[&claim])].concat())
+    let signature = keyed_hash(key, &[&claim]);
+    format!("{SIGNED_PREFIX}{}{}", HEXLOWER.encode(&claim), HEXLOWER.encode(&signature))
 }
 
 /// Reads a signed token, but does not check its signature.

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use data_encoding::HEXLOWER_PERMISSIVE;
 use raftkv_api::{Action, Comparison, Condition, Expected, KeyRange, Outcome, Request, Scan, Transaction};
 use raftkv_base::Revision;
 use raftkv_wire::{LineForm, NumericOperand};
@@ -15,7 +16,7 @@ use super::request::HttpRequest;
 use super::response::{HttpError, HttpResponse};
 use super::routes::{Handled, ask, respond, unexpected};
 use crate::limits::HTTP_JSON_MARKS_MAX;
-use raftkv_json::{hex, transaction_json};
+use raftkv_json::transaction_json;
 
 const NUMBER_AS_BYTES: &str = "'value' compares bytes, so 100 is less than 50; to compare whole numbers, write \"number\": 50; \
     to compare bytes, write \"bytes\": \"50\"";
@@ -110,7 +111,7 @@ impl Fields {
         self.take(name, "a string, or an object with the field hex", |value| match value {
             Value::String(text) => Some(text.into()),
             Value::Object(fields) if fields.len() == 1 => {
-                hex::decode(fields.get("hex")?.as_str()?.as_bytes()).map(Bytes::from)
+                HEXLOWER_PERMISSIVE.decode(fields.get("hex")?.as_str()?.as_bytes()).ok().map(Bytes::from)
             }
             _ => None,
         })

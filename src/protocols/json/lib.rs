@@ -2,11 +2,11 @@
 
 mod access;
 mod health;
-pub mod hex;
 mod reports;
 mod slow;
 
 pub use access::{quota_json, quota_summary_json, user_json};
+use data_encoding::HEXLOWER_PERMISSIVE;
 pub use health::{add_health, advice_json, next_step_json};
 use raftkv_api::past::{Author, KeyVersion};
 use raftkv_api::views::{ActionResultView, LeaseResultView, OutcomeView, ScanContentView};
@@ -108,7 +108,7 @@ pub fn found_json(found: &Found) -> Value {
 pub fn bytes_json(bytes: &[u8]) -> Value {
     match str::from_utf8(bytes) {
         Ok(text) => json!(text),
-        Err(_) => json!({ "hex": hex::encode(bytes) }),
+        Err(_) => json!({ "hex": HEXLOWER_PERMISSIVE.encode(bytes) }),
     }
 }
 

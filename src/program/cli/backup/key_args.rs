@@ -16,11 +16,11 @@ use std::path::{Path, PathBuf};
 
 use bytes::BytesMut;
 use clap::Args;
+use data_encoding::HEXLOWER_PERMISSIVE;
 use orion::aead::SecretKey;
 use orion::kdf::Password;
 use raftkv_backup::encryption::{DecryptionError, Encryption, EncryptionKey, KeyKind, KeyProvider, Keyring};
 use raftkv_base::text::{Decoder, UnknownEncoding, decode_file};
-use raftkv_json::hex;
 
 use crate::output::print_error;
 use raftkv_args::invisible::{Invisible, warn_about_secret};
@@ -268,7 +268,7 @@ fn key_in(path: &Path) -> Result<SecretKey, String> {
     let text = decode_file(&secret_file(path)?).map_err(|why| {
         format!("{} is no key file: {why}, with the digits that openssl rand -hex {KEY_BYTES} prints", path.display())
     })?;
-    let key = hex::decode(text.as_bytes().trim_ascii()).filter(|key| key.len() == KEY_BYTES);
+    let key = HEXLOWER_PERMISSIVE.decode(text.as_bytes().trim_ascii()).ok().filter(|key| key.len() == KEY_BYTES);
     key.and_then(|key| SecretKey::try_from(&key).ok()).ok_or_else(|| {
         if let Some(invisible) = Invisible::in_text(&text) {
             return format!("{} is no key file: {}", path.display(), invisible.with_line());

@@ -15,9 +15,9 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use data_encoding::HEXLOWER_PERMISSIVE;
 use raftkv_backup::new_file::{IfExists, NewFile};
 use raftkv_base::text::decode_file;
-use raftkv_json::hex;
 use raftkv_tls::{AUTHORITY_NAME, Block, BlockKind, RevocationList, pem_blocks, pem_text};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, ExtendedKeyUsagePurpose, IsCa,
@@ -61,7 +61,7 @@ impl Authority {
         }
         let key = new_key()?;
         let mut params = params(
-            &format!("{AUTHORITY_NAME} {}", hex::encode(&key.public_key_raw()[1..9])),
+            &format!("{AUTHORITY_NAME} {}", HEXLOWER_PERMISSIVE.encode(&key.public_key_raw()[1..9])),
             Vec::new(),
             AUTHORITY_DAYS,
         )?;

@@ -6,10 +6,11 @@ use std::process::Command;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use data_encoding::HEXLOWER_PERMISSIVE;
 use raftkv_api::Change;
 use raftkv_base::Revision;
 use raftkv_client::Watcher;
-use raftkv_json::{event_of, hex};
+use raftkv_json::event_of;
 
 use crate::output::{Format, results};
 
@@ -73,7 +74,7 @@ impl CommandEvent {
         command.env("RAFTKV_REVISION", self.revision.to_string()).env("RAFTKV_EVENT", self.name);
         command.env_remove("RAFTKV_KEY").env_remove("RAFTKV_KEY_HEX");
         let Some(key) = &self.key else { return };
-        command.env("RAFTKV_KEY_HEX", hex::encode(key));
+        command.env("RAFTKV_KEY_HEX", HEXLOWER_PERMISSIVE.encode(key));
         // The environment can't hold a zero byte.
         if !key.contains(&0) {
             command.env("RAFTKV_KEY", OsStr::from_bytes(key));

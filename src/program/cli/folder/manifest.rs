@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use aws_lc_rs::digest::{SHA256, digest};
-use raftkv_json::hex;
+use data_encoding::HEXLOWER_PERMISSIVE;
 
 use super::target_folder::check_path;
 
@@ -68,22 +68,23 @@ impl Manifest {
     }
 
     pub fn encode(&self) -> Vec<u8> {
-        let mut text = format!("{HEADING}{}\n", hex::encode(&self.prefix));
+        let mut text = format!("{HEADING}{}\n", HEXLOWER_PERMISSIVE.encode(&self.prefix));
         for (path, hashes) in &self.files {
-            text.extend(hashes.iter().map(|hash| format!("{hash} {}\n", hex::encode(path))));
+            text.extend(hashes.iter().map(|hash| format!("{hash} {}\n", HEXLOWER_PERMISSIVE.encode(path))));
         }
         for (path, ttl) in &self.ttls {
-            text += &format!("{TTL_LABEL}{} {}\n", ttl.as_millis(), hex::encode(path));
+            text += &format!("{TTL_LABEL}{} {}\n", ttl.as_millis(), HEXLOWER_PERMISSIVE.encode(path));
         }
         text.into_bytes()
     }
 
     pub fn decode(bytes: &[u8]) -> Option<Manifest> {
         let mut lines = str::from_utf8(bytes).ok()?.lines();
-        let mut manifest = Manifest::new(&hex::decode(lines.next()?.strip_prefix(HEADING)?.as_bytes())?);
+        let mut manifest =
+            Manifest::new(&HEXLOWER_PERMISSIVE.decode(lines.next()?.strip_prefix(HEADING)?.as_bytes()).ok()?);
         for line in lines {
             let (hash, path) = line.split_once(' ')?;
-            let path = hex::decode(path.as_bytes())?;
+            let path = HEXLOWER_PERMISSIVE.decode(path.as_bytes()).ok()?;
             check_path(&path).ok()?;
             if let Some(ttl_ms) = hash.strip_prefix(TTL_LABEL) {
                 manifest.set_ttl(&path, Duration::from_millis(ttl_ms.parse().ok()?));
@@ -96,7 +97,7 @@ impl Manifest {
 }
 
 fn hash(content: &[u8]) -> String {
-    hex::encode(digest(&SHA256, content).as_ref())
+    HEXLOWER_PERMISSIVE.encode(digest(&SHA256, content).as_ref())
 }
 
 #[cfg(test)]

@@ -28,8 +28,8 @@ use base64::Engine;
 use base64::alphabet::STANDARD;
 use base64::engine::general_purpose::{self, GeneralPurpose, NO_PAD};
 use bytes::Bytes;
+use data_encoding::HEXLOWER_PERMISSIVE;
 use raftkv_base::limits::TTL_MAX;
-use raftkv_json::hex;
 use serde_json::value::RawValue;
 
 use super::scanner::count_fields;
@@ -284,7 +284,7 @@ fn read_bytes(value: &RawValue) -> Result<Option<Bytes>, String> {
     let text = text.as_ref().ok_or_else(|| {
         format!("there is null after \"{name}\"; write \"\" for an empty value, for example with jq: (.value // \"\")")
     })?;
-    let decoded = if tag == "hex" { hex::decode(text.as_bytes()) } else { base64(text) };
+    let decoded = if tag == "hex" { HEXLOWER_PERMISSIVE.decode(text.as_bytes()).ok() } else { base64(text) };
     decoded.map(|bytes| Some(bytes.into())).ok_or_else(|| format!("the text after \"{name}\" is not {name}"))
 }
 
