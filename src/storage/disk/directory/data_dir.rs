@@ -17,8 +17,8 @@
 //!
 //! A node that runs as etcd has these files in `DIR/member/raftkv` (see `etcd_directory`).
 
-use std::fs::{DirBuilder, File, Permissions};
-use std::io::{self, Read};
+use std::fs::{DirBuilder, Permissions};
+use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -338,9 +338,7 @@ fn close_to_others(path: &Path) -> Result<Option<String>, OpenError> {
 /// 128 random bits from the system, for ids that must never collide.
 pub fn random_u128() -> io::Result<u128> {
     let mut bytes = [0; 16];
-    // Every supported system has this file. rustix offers `getrandom` only on Linux.
-    let read = File::open("/dev/urandom").and_then(|mut random| random.read_exact(&mut bytes));
-    read.map_err(|error| file_error("read", "/dev/urandom", error))?;
+    getrandom::fill(&mut bytes)?;
     Ok(u128::from_be_bytes(bytes))
 }
 
