@@ -14,6 +14,7 @@
 //! ```
 
 use clap::Command;
+use unicode_width::UnicodeWidthStr;
 
 /// The indent of an example or a row. It also separates a command from its remark, and a term from its meaning.
 const INDENT: &str = "  ";
@@ -88,7 +89,7 @@ fn add_row(rows: &mut Vec<Row>, line: &str) {
     rows.push(Row { term: term.to_string(), lines: vec![meaning.trim().to_string()] });
 }
 
-/// The examples as a shell script. A remark becomes a comment of at most `width` characters a line.
+/// The examples as a shell script. A remark becomes a comment of at most `width` columns a line.
 ///
 /// The comment stands above its command. An interactive zsh would take a comment behind the command for arguments.
 pub fn script(examples: &[Example], width: usize) -> Vec<String> {
@@ -106,12 +107,12 @@ pub fn script(examples: &[Example], width: usize) -> Vec<String> {
     lines
 }
 
-/// The characters of `text` without its ANSI styles.
+/// The columns that `text` takes on a terminal. Its ANSI styles take none.
 pub fn display_width(text: &str) -> usize {
-    anstream::adapter::strip_str(text).map(|part| part.chars().count()).sum()
+    anstream::adapter::strip_str(text).map(UnicodeWidthStr::width).sum()
 }
 
-/// The words of `text` in lines of at most `width` characters. A longer word gets a line of its own.
+/// The words of `text` in lines of at most `width` columns. A longer word gets a line of its own.
 pub fn wrapped(text: &str, width: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for word in text.split_whitespace() {

@@ -1,11 +1,10 @@
 //! The help on a terminal. clap prints the usage and the options. This module adds the groups and the notes.
 
 use std::ffi::OsString;
-use std::io;
 
 use clap::error::ErrorKind;
 use clap::{Arg, Command, CommandFactory, Error};
-use rustix::termios::tcgetwinsize;
+use terminal_size::{Width, terminal_size};
 
 use super::asks_cluster;
 use super::groups::{GROUPS, summary};
@@ -71,11 +70,7 @@ fn own_options_first(command: Command) -> Command {
 }
 
 pub fn terminal_width() -> usize {
-    let size =
-        tcgetwinsize(io::stdout()).or_else(|_| tcgetwinsize(io::stderr())).or_else(|_| tcgetwinsize(io::stdin()));
-    let of_terminal = size.ok().map(|size| usize::from(size.ws_col)).filter(|columns| *columns > 0);
-    let of_variable = || std::env::var("COLUMNS").ok()?.parse().ok().filter(|columns| *columns > 0);
-    of_terminal.or_else(of_variable).unwrap_or(WIDTH_DEFAULT).min(WIDTH_MAX)
+    terminal_size().map_or(WIDTH_DEFAULT, |(Width(columns), _)| usize::from(columns)).min(WIDTH_MAX)
 }
 
 fn asked_about<'a>(program: &'a Command, arguments: &[OsString]) -> &'a Command {
