@@ -10,12 +10,13 @@ use clap::Arg;
 use clap::error::ContextKind;
 use toml::{Spanned, Value};
 
-use super::{Sourced, Sources, format, is_list, is_path, options, partial};
+use super::{Sourced, Sources, is_list, is_path, options, partial};
 use crate::arguments::pasted::about_typographic_quote;
 use crate::arguments::shell_syntax::ShellSyntax;
 use raftkv_args::invisible::{Invisible, decode_typed_file};
 
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
+const FORM: &str = "write one option a line, with quotes around text, as in listen = \"127.0.0.1:5001\"";
 
 pub fn read(path: &Path) -> Result<Sources, String> {
     let mut content = Vec::new();
@@ -42,9 +43,7 @@ pub fn parse_file(content: &[u8], path: &Path) -> Result<Sources, String> {
         let option = options(&command).find(|(known, _)| *known == name && name != "config");
         let Some((_, option)) = option else {
             let why = Invisible::in_text(key.get_ref())
-                .map(|invisible| invisible.with_column("the option's name"))
-                .or_else(|| format::foreign(&text, key.span().start))
-                .unwrap_or_else(|| format!("{name:.40} is no option of this file; {}", advice(&name, &value)));
+                .map_or_else(|| about_unknown(&name, &value), |invisible| invisible.with_column("the option's name"));
             return Err(format!("{source}: {why}"));
         };
         if value.as_str().is_some_and(|text| text.starts_with("~/")) {
@@ -67,22 +66,13 @@ fn cause(text: &str, offset: usize, message: &str) -> String {
     if let Some(invisible) = invisible_near(text, offset) {
         return invisible.with_column("the line");
     }
-    format::foreign(text, offset).unwrap_or_else(|| {
-        let at_fault = text.get(offset..).and_then(|rest| rest.chars().next());
-        if let Some(cause) = at_fault.and_then(|character| about_typographic_quote(character, "the line")) {
-            return cause;
-        }
-        if format::is_in_bare_value(text, offset) {
-            return format!(
-                "unlike an INI file, TOML needs quotes around text, and # before a comment; {}",
-                format::FORM
-            );
-        }
-        // The parser has no kinds of errors, so only its message tells.
-        let general =
-            if raftkv_api::sentences::is_toml_type_error(message) { "a value is out of range" } else { message };
-        format!("{general}; {}", format::FORM)
-    })
+    let at_fault = text.get(offset..).and_then(|rest| rest.chars().next());
+    if let Some(cause) = at_fault.and_then(|character| about_typographic_quote(character, "the line")) {
+        return cause;
+    }
+    // The parser has no kinds of errors, so only its message tells.
+    let general = if raftkv_api::sentences::is_toml_type_error(message) { "a value is out of range" } else { message };
+    format!("{general}; {FORM}")
 }
 
 /// An invisible character on the line with the byte `offset`. A later comment doesn't count, because it may hold anything.
@@ -93,15 +83,18 @@ fn invisible_near(text: &str, offset: usize) -> Option<Invisible> {
     Invisible::in_text(&text[start..end])
 }
 
-fn advice(name: &str, value: &Value) -> String {
+fn about_unknown(name: &str, value: &Value) -> String {
+    if value.is_table() {
+        return format!("a configuration has no sections; {FORM}");
+    }
     let error = partial().try_get_matches_from([format!("--{name:.40}")]).err();
-    match error.as_ref().and_then(|error| error.get(ContextKind::SuggestedArg)) {
-        _ if value.is_table() => "the file has no sections".to_string(),
+    let advice = match error.as_ref().and_then(|error| error.get(ContextKind::SuggestedArg)) {
         Some(similar) if similar.to_string() != "--json" => {
             format!("a similar one is {}", similar.to_string().trim_start_matches('-'))
         }
         _ => "raftkv help node lists the options".to_string(),
-    }
+    };
+    format!("the name is no option of this file; {advice}")
 }
 
 fn values(option: &Arg, value: Value) -> Option<Vec<OsString>> {
@@ -150,6 +143,6 @@ mod tests {
     #[test]
     fn an_invisible_character_is_not_blamed_where_it_is_valid() {
         assert_eq!(fault("cluster = \"a\u{200b}\""), None);
-        assert!(fault("cluster = a # b\u{a0}c").unwrap().contains("needs quotes"));
+        assert!(fault("cluster = a # b\u{a0}c").unwrap().contains("quotes around text"));
     }
 }

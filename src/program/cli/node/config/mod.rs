@@ -3,7 +3,6 @@
 //! Both sources become further arguments. So each option has one definition, one parser and one set of checks.
 
 mod file;
-mod format;
 mod secrets;
 mod variables;
 
