@@ -45,7 +45,7 @@ fn the_first_byte_decides_and_every_byte_has_one_decision() {
 #[test]
 fn text_is_known_by_its_byte_order_mark_in_whatever_pieces_it_comes() {
     let node = Node::with_store(NetLimits::default());
-    let wide = "ERR bad_arguments the text is UTF-16 or UTF-32";
+    let wide = "ERR bad_arguments the text has zero bytes";
     for (text, expected) in [
         (&b"\xef\xbb\xbfPUT a 1\n\xef\xbb\xbfGET a\n"[..], "OK\n1\n"),
         (b"\xef\xbb\xbf", ""),

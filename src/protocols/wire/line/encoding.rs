@@ -28,10 +28,7 @@ pub fn looks_wide(start: &[u8]) -> bool {
 
 /// The reply to text in UTF-16 or UTF-32.
 pub fn too_wide() -> Error {
-    bad_arguments(
-        "the text is UTF-16 or UTF-32, but a node reads UTF-8; nothing was done: save the text as UTF-8, or send it with \
-         raftkv client < FILE",
-    )
+    bad_arguments("the text has zero bytes; save it as UTF-8")
 }
 
 /// Refuses lines that end in CR alone, as some editors save them. `text` is a whole input without any LF, so it would

@@ -33,9 +33,7 @@ pub fn check_protocol(line: &[u8]) -> Result<(), Error> {
             "belongs to Redis's protocol",
             "send such input to a node with redis-cli --pipe, and begin it with a command in RESP, such as *0",
         ),
-        [0, ..] | [1, 0, ..] => {
-            ("begins like a binary frame or UTF-16", "send no text before a frame, and save text as UTF-8")
-        }
+        [0, ..] | [1, 0, ..] => ("has zero bytes", "send no text before a frame, and save text as UTF-8"),
         line if names_host(line) => ("belongs to HTTP", "the option --http opens a port for HTTP"),
         line if line.starts_with(b"PROXY ") => {
             ("is a header of the PROXY protocol", "turn that protocol off in the load balancer")

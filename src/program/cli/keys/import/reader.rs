@@ -5,7 +5,7 @@ use bytes::{Buf, Bytes};
 use raftkv_api::{Error, Request};
 use raftkv_wire::Quotes;
 
-use super::commands::{self, CR_ALONE};
+use super::commands::{self, CR_ALONE, FORMS};
 use super::cut::{CUT, CUT_OR_UNENDED, FAILED_EXPORT, InputCompleteness, TextShape};
 use super::objects::{Entry, Object, Objects, Within, is_same_name, why};
 use super::records::{Input, InputPosition, Put, RECORD_BYTES_MAX};
@@ -112,7 +112,7 @@ impl Reader<'_> {
             // The marks of JSON without an object. A command may not have tabs.
             None if line.contains(&b'\t') => Ok(()),
             Some(b'{') => self.read_object_line(line),
-            Some(b'[') if !commands::is_heading(text) => self.read_document(line),
+            Some(b'[') => self.read_document(line),
             _ if line.trim_ascii_start().starts_with(b"ERR ") => self.input.refuse_cut(FAILED_EXPORT),
             // The fields `more` and `count`.
             _ if self.is_after_header && text == b"true" => self.input.refuse(MORE_KEYS),
@@ -199,7 +199,7 @@ impl Reader<'_> {
                 return self.input.refuse("no valid JSON: a comma follows the last element of the array");
             }
             if next != b'{' {
-                return self.input.refuse("each element of a JSON array must be an object with \"key\" and \"value\"");
+                return self.input.refuse(FORMS);
             }
             let line = self.input.line();
             let text = scanner.value(self.input)?;

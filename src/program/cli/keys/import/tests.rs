@@ -6,6 +6,7 @@ use bytes::BytesMut;
 use raftkv_base::Random;
 use raftkv_base::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
+use super::commands::FORMS;
 use super::objects::base64;
 use super::*;
 use crate::keys::export::marks::Mark;
@@ -237,7 +238,7 @@ fn a_typed_text_needs_no_last_line_end() {
 }
 
 #[test]
-fn other_files_are_named_and_never_quoted() {
+fn other_files_are_refused_with_a_cause_and_never_quoted() {
     let wide = |unit: fn(u16) -> [u8; 2], text: &str| text.encode_utf16().flat_map(unit).collect::<Vec<u8>>();
     let object = "{\"key\":\"a\",\"value\":\"hunter2\"}";
     for (file, cause) in [
@@ -245,26 +246,27 @@ fn other_files_are_named_and_never_quoted() {
         (b"[{\"key\":\"hunter2\",\n\"value\":\"caf\xe9\"}]", "utf-8 in Some(2)"),
         (format!("{object}\r{object}\r").as_bytes(), "CR alone"),
         (b"PUT a hunter2\rPUT b 2\r\n", "CR alone"),
-        (&wide(u16::to_le_bytes, object), "UTF-16"),
-        (&wide(u16::to_be_bytes, object), "UTF-16"),
-        (&wide(u16::to_le_bytes, "\r\nPUT a hunter2"), "UTF-16"),
-        (b"REDIS0010\xfa\tredis-ver\x067.0.15\xfahunter2", "dump.rdb"),
-        (b"*2\r\n$6\r\nSELECT\r\n", "append-only"),
+        (&wide(u16::to_le_bytes, object), "zero bytes"),
+        (&wide(u16::to_be_bytes, object), "zero bytes"),
+        (&wide(u16::to_le_bytes, "\r\nPUT a hunter2"), "zero bytes"),
+        (b"REDIS0010\xfa\tredis-ver\x067.0.15\xfahunter2", FORMS),
+        (b"*2\r\n$6\r\nSELECT\r\n", FORMS),
         (b"\0\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\xed\xda\x0c\xed", "snapshot of etcd"),
-        (b"[database]\npassword=hunter2\n", "INI"),
-        (b"; hunter2\n[database]\n", "INI"),
-        (b"password = hunter2\n", "INI"),
-        (b"status = hunter2\n", "INI"),
-        (b"export PASSWORD=hunter2\n", ".env"),
-        (b"hunter2\n", "no command"),
-        (b"// hunter2\n", "comment"),
-        (b"\x1b[1mPUT a hunter2\n", "colour"),
+        (b"[database]\npassword=hunter2\n", FORMS),
+        (b"; hunter2\n[database]\n", FORMS),
+        (b"password = hunter2\n", FORMS),
+        (b"status = hunter2\n", FORMS),
+        (b"ttl = hunter2\n", "a number with a unit"),
+        (b"export PASSWORD=hunter2\n", FORMS),
+        (b"hunter2\n", FORMS),
+        (b"// hunter2\n", FORMS),
+        (b"\x1b[1mPUT a hunter2\n", "U+001B"),
         (format!("[{object},]").as_bytes(), "a comma follows"),
-        (b"ADD k hunter2\n", "only PUT"),
+        (b"ADD k hunter2\n", FORMS),
         (b"PUT k\thunter2\n", "plain space"),
         (b"PUT\tk\thunter2\n", "plain space"),
         (b"PUT k \"hunter2\" \n", "white space follows"),
-        (b"[\"hunter2\"]", "must be an object"),
+        (b"[\"hunter2\"]", FORMS),
         (b"{\"hunter2\":1}", "needs the fields"),
     ] {
         let why = all(file).unwrap_err();
@@ -325,9 +327,9 @@ fn a_line_that_stores_nothing_is_told_its_cause() {
         (r#"[{"key":"k","value":"v"} {}]"#, "a comma or ] is missing"),
         ("raftkvBK\0\0\0\u{1}", "raftkv export --from"),
         ("BZh91AY&SY", "packed with bzip2"),
-        ("SET k v", "use PUT key value"),
-        ("k,v", "an import takes PUT commands"),
-        ("# a comment", "an import takes PUT commands"),
+        ("SET k v", FORMS),
+        ("k,v", FORMS),
+        ("# a comment", FORMS),
         ("DELETE k", "only PUT commands"),
         ("QUIT", "only PUT commands"),
         ("PUT k", "requires a value"),

@@ -7,7 +7,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use raftkv_api::past::PagedVersions;
 use raftkv_api::{Action, Credentials, Error, ErrorCode, PagedScan, ReadBy, Request, ScanContent, Watch, WriteId};
 
-use super::encoding::{looks_wide, without_mark};
+use super::encoding::without_mark;
 use super::foreign::{Alternative, instead_of};
 use super::front::Modifiers;
 use super::history::parse_history;
@@ -231,7 +231,7 @@ fn unknown(verb: &[u8]) -> Error {
     let way_out = match instead_of(verb) {
         Some(Alternative::Use(command)) => format!("use {command}"),
         Some(Alternative::Nothing(why)) => why.to_string(),
-        None if verb.contains(&0) || looks_wide(verb) => "the text looks like UTF-16: save it as UTF-8".to_string(),
+        None if verb.contains(&0) => "the text has zero bytes; save it as UTF-8".to_string(),
         // The verb ends at the first plain space. So this white space is a tab or a no-break space, for example.
         None if str::from_utf8(verb).is_ok_and(|verb| verb.contains(char::is_whitespace)) => {
             "put plain spaces between the words".to_string()

@@ -101,7 +101,7 @@ fn text_in_another_encoding_is_told_its_cause() {
     for line in [&b"P\0U\0T\0 \0k\0 \0v\0\r\0"[..], b"\0P\0U\0T\0 \0k", b"\xff\xfeP\0U\0T\0", b"\xfe\xff\0P"] {
         let error = parse_line(line).unwrap_err();
         assert_eq!(error.code, ErrorCode::UnknownCommand);
-        assert!(error.message.contains("looks like UTF-16: save it as UTF-8"), "{error}");
+        assert!(error.message.contains("has zero bytes; save it as UTF-8"), "{error}");
     }
     let error = parse_line("PUT k\u{a0}v".as_bytes()).unwrap_err().message;
     assert!(error.contains("after the key \"k\\xc2\\xa0v\""), "{error}");
