@@ -37,8 +37,19 @@ const CLIENT: &[&str] = &[
 ];
 
 /// Crates that only the program `raftkv` needs.
-const COMMAND_LINE: &[&str] =
-    &["clap", "env_logger", "flate2", "mimalloc", "rustyline", "serde_json", "signal-hook", "tar", "tempfile"];
+const COMMAND_LINE: &[&str] = &[
+    "clap",
+    "crc32c",
+    "encoding_rs",
+    "env_logger",
+    "flate2",
+    "mimalloc",
+    "rustyline",
+    "serde_json",
+    "signal-hook",
+    "tar",
+    "tempfile",
+];
 
 /// A line for each crate in the tree, with its version and features.
 fn tree(arguments: &[&str]) -> BTreeSet<String> {

@@ -7,11 +7,12 @@ use std::io::Read;
 use std::path::Path;
 
 use raftkv_api::access::Secret;
+use raftkv_base::text::decode_file;
 
 use super::hidden;
-use super::invisible::{Invisible, decode_typed_file, warn_about_secret};
+use super::invisible::{Invisible, warn_about_secret};
 
-/// The longest secret fits, even in UTF-32.
+/// The longest secret fits, even in UTF-16.
 const FILE_BYTES_MAX: u64 = 8 * 1024;
 
 /// The only line of the file that `option` names.
@@ -26,7 +27,7 @@ fn only_line(content: &[u8], option: &str) -> Result<Secret, String> {
     if content.len() as u64 > FILE_BYTES_MAX {
         return Err(format!("it has more than {FILE_BYTES_MAX} bytes"));
     }
-    let text = decode_typed_file(content)?;
+    let text = decode_file(content).map_err(|why| why.to_string())?;
     if let Some(invisible) = Invisible::in_text(&text) {
         warn_about_secret(text.as_bytes(), &format!("line {} of the file of {option}", invisible.line));
     }

@@ -2,8 +2,6 @@
 
 use std::fmt;
 
-use raftkv_base::text::InvalidCharacter;
-
 /// Whether the request may have taken effect although its answer is an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Applied {
@@ -141,13 +139,6 @@ pub struct Error {
     pub code: ErrorCode,
     /// One sentence without line breaks.
     pub message: String,
-}
-
-#[doc(hidden)]
-impl From<InvalidCharacter> for Error {
-    fn from(invalid: InvalidCharacter) -> Error {
-        Error::new(ErrorCode::BadArguments, invalid.message)
-    }
 }
 
 impl Error {

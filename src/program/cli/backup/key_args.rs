@@ -14,13 +14,12 @@ use std::io;
 use std::io::{IsTerminal, Read};
 use std::path::{Path, PathBuf};
 
-use bytes::BytesMut;
 use clap::Args;
 use data_encoding::HEXLOWER_PERMISSIVE;
 use orion::aead::SecretKey;
 use orion::kdf::Password;
 use raftkv_backup::encryption::{DecryptionError, Encryption, EncryptionKey, KeyKind, KeyProvider, Keyring};
-use raftkv_base::text::{Decoder, UnknownEncoding, decode_file};
+use raftkv_base::text::{EncodingError, decode_file, transcode_utf16};
 
 use crate::output::print_error;
 use raftkv_args::invisible::{Invisible, warn_about_secret};
@@ -177,7 +176,7 @@ fn passphrase_in(path: &Path) -> Result<Password, String> {
 /// Only the first line would count, and that of a PEM file or of a commented key is no secret.
 fn new_passphrase_in(path: &Path) -> Result<Password, String> {
     let text = passphrase_text(path)?;
-    if text[..].split(|byte| *byte == b'\n').skip(1).any(|line| !is_blank(line)) {
+    if text.split(|byte| *byte == b'\n').skip(1).any(|line| !is_blank(line)) {
         return Err(format!(
             "{} has several lines, and only the first one would protect the backup; keep only the line with the passphrase, \
              or use --key-file",
@@ -193,12 +192,20 @@ fn is_blank(line: &[u8]) -> bool {
 }
 
 /// The same bytes must give the same passphrase in every version, or a backup becomes unreadable. So a line with a zero
-/// byte or a CR counts as it is, although [`decode_file`] would refuse or split it.
-fn passphrase_text(path: &Path) -> Result<BytesMut, String> {
-    let (mut decoder, mut text) = (Decoder::new(), BytesMut::new());
-    let decoded = decoder.decode(&secret_file(path)?, &mut text).and_then(|()| decoder.finish(&mut text));
-    decoded.map_err(|_| format!("{}: {UnknownEncoding}", path.display()))?;
-    Ok(text)
+/// byte or a CR counts as it is, and UTF-32 is decoded, although [`decode_file`] would refuse or split such text.
+fn passphrase_text(path: &Path) -> Result<Vec<u8>, String> {
+    let text = match &secret_file(path)?[..] {
+        [0xff, 0xfe, 0, 0, units @ ..] => transcode_utf32(units, u32::from_le_bytes),
+        [0, 0, 0xfe, 0xff, units @ ..] => transcode_utf32(units, u32::from_be_bytes),
+        content => transcode_utf16(content),
+    };
+    text.map_err(|why| format!("{}: {why}", path.display()))
+}
+
+fn transcode_utf32(bytes: &[u8], code_point: fn([u8; 4]) -> u32) -> Result<Vec<u8>, EncodingError> {
+    let (units, []) = bytes.as_chunks() else { return Err(EncodingError::Unknown) };
+    let text: Option<String> = units.iter().map(|unit| char::from_u32(code_point(*unit))).collect();
+    text.map(String::into_bytes).ok_or(EncodingError::Unknown)
 }
 
 /// `text` comes from the file at `path`.
@@ -376,6 +383,15 @@ mod tests {
             let key = key_in(wide(&format!("\u{feff}{digits}\r\n")).path()).unwrap();
             assert!(key == key_in(file(&digits).path()).unwrap());
             assert!(key_in(wide(&digits).path()).unwrap_err().contains("save it as UTF-8"));
+        }
+    }
+
+    #[test]
+    fn a_passphrase_in_utf_32_is_the_same_passphrase() {
+        for unit in [u32::to_le_bytes, u32::to_be_bytes] {
+            let content: Vec<u8> = "\u{feff}s\u{e9}\u{1f600}\r\n".chars().map(u32::from).flat_map(unit).collect();
+            assert!(passphrase_in(file(&content).path()).unwrap() == *"s\u{e9}\u{1f600}".as_bytes());
+            assert!(passphrase_in(file(&content[..content.len() - 1]).path()).is_err());
         }
     }
 

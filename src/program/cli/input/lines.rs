@@ -2,14 +2,16 @@
 //!
 //! A read from a pipe blocks, so a thread of its own reads ahead. The memory is bounded: [`CHUNKS_MAX`] chunks of
 //! [`CHUNK_BYTES`], and one line.
+//!
+//! UTF-16 with a byte-order mark becomes UTF-8. All other input passes unchanged, because keys and values may be any bytes.
 
 use std::io::{self, ErrorKind, Read};
 
 use bytes::{Bytes, BytesMut};
 use crossbeam_channel::{Receiver, TryRecvError, bounded};
+use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
 use raftkv_api::{Error, ErrorCode};
 use raftkv_base::limits::LINE_BYTES_MAX;
-use raftkv_base::text::Decoder;
 
 use crate::output::print_error;
 
@@ -17,6 +19,9 @@ use crate::output::print_error;
 const CHUNK_BYTES: usize = 64 * 1024;
 /// Most chunks that the thread reads ahead.
 const CHUNKS_MAX: usize = 16;
+const UTF16_MARK_BYTES: u64 = 2;
+
+const INVALID_UTF16: &str = "the input is UTF-16, and this line has an invalid character; this line and the lines after it were not run; save the file as UTF-8";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wait {
@@ -56,7 +61,8 @@ enum Content {
 
 pub struct Lines {
     chunks: Receiver<io::Result<Vec<u8>>>,
-    decoder: Decoder,
+    /// Only UTF-16 has a decoder.
+    decoder: Option<Decoder>,
     /// Decoded text that has not been taken yet.
     text: BytesMut,
     /// The text has no LF before this offset.
@@ -104,7 +110,7 @@ impl Lines {
         std::thread::Builder::new().name("input".to_string()).spawn(read_ahead)?;
         Ok(Lines {
             chunks,
-            decoder: Decoder::new(),
+            decoder: None,
             text: BytesMut::new(),
             scanned: 0,
             line_bytes_max,
@@ -160,16 +166,47 @@ impl Lines {
             };
             match chunk {
                 Ok(Ok(bytes)) => {
+                    self.append(&bytes);
                     self.bytes_read += bytes.len() as u64;
-                    self.fault = self.decoder.decode(&bytes, &mut self.text).err().map(Error::from);
                 }
                 Ok(Err(error)) => return Err(unreadable(&error)),
                 Err(TryRecvError::Empty) => return Ok(Next::Nothing),
                 Err(TryRecvError::Disconnected) => {
                     self.ended = true;
-                    self.fault = self.decoder.finish(&mut self.text).err().map(Error::from);
+                    self.append(&[]);
                 }
             }
+        }
+    }
+
+    /// Adds the next bytes of the input to the text.
+    fn append(&mut self, bytes: &[u8]) {
+        let Some(decoder) = &mut self.decoder else {
+            self.text.extend_from_slice(bytes);
+            if self.bytes_read < UTF16_MARK_BYTES && self.number == 0 {
+                self.detect_utf16();
+            }
+            return;
+        };
+        let start = self.text.len();
+        let bytes_max = decoder.max_utf8_buffer_length_without_replacement(bytes.len()).expect("a chunk is small");
+        self.text.resize(start + bytes_max, 0);
+        // The reader of `encoding_rs_io` would replace an invalid character, and an import would store the replacement.
+        let (result, _, written) =
+            decoder.decode_to_utf8_without_replacement(bytes, &mut self.text[start..], self.ended);
+        self.text.truncate(start + written);
+        if result != DecoderResult::InputEmpty {
+            self.fault = Some(Error::new(ErrorCode::BadArguments, INVALID_UTF16));
+        }
+    }
+
+    /// The text must be the start of the input.
+    fn detect_utf16(&mut self) {
+        if let Some((encoding, _)) = Encoding::for_bom(&self.text).filter(|(encoding, _)| *encoding != UTF_8) {
+            self.decoder = Some(encoding.new_decoder_with_bom_removal());
+            self.scanned = 0;
+            let start = self.text.split();
+            self.append(&start);
         }
     }
 
@@ -267,15 +304,35 @@ mod tests {
     }
 
     #[test]
+    fn only_a_mark_at_the_start_selects_utf_16_wherever_a_read_ends() {
+        for (input, expected) in [
+            (&b"\xff\xfe\xe9\0\n\0\x3d\xd8\0\xde"[..], ["\u{e9}".as_bytes(), "\u{1f600}".as_bytes()]),
+            (b"\xfe\xff\0\xe9\0\n\xd8\x3d\xde\0", ["\u{e9}".as_bytes(), "\u{1f600}".as_bytes()]),
+            (b"\n\xff\xfea\0", [b"", b"\xff\xfea\0"]),
+            (b"\xff\n\xfe\xff", [b"\xff", b"\xfe\xff"]),
+        ] {
+            let [first, second] = expected.map(Bytes::from_static);
+            let expected = [(1, Next::Line(first)), (2, Next::Line(second))];
+            for at in 0..input.len() {
+                assert_eq!(all(input[..at].chain(&input[at..])), expected, "{input:?} {at}");
+            }
+        }
+    }
+
+    #[test]
     fn a_fault_ends_the_input_after_the_lines_before_it() {
         let fault = |input: &'static [u8]| {
             let mut found = all(input);
             let Some((number, Next::Fault(error))) = found.pop() else { panic!("{found:?}") };
             (found.len(), number, error)
         };
-        let (before, number, error) = fault(b"\xff\xfea\0\n\0b\0\0\xd8c\0\n\0d\0\n\0");
-        assert_eq!((before, number), (1, 2));
-        assert!(error.message.contains("no valid character at byte 8"), "{error}");
+        for input in [&b"\xff\xfea\0\n\0b\0\0\xd8c\0\n\0d\0\n\0"[..], b"\xff\xfea\0\n\0b\0c"] {
+            assert_eq!(fault(input), (1, 2, Error::new(ErrorCode::BadArguments, INVALID_UTF16)));
+        }
+        for utf_32 in [b"\xff\xfe\0\0a\0\0\0\n\0\0\0", b"\0\0\xfe\xff\0\0\0a\0\0\0\n"] {
+            let (before, _, error) = fault(utf_32);
+            assert!(before == 0 && error.message.contains("has zero bytes"), "{error}");
+        }
         let (before, number, error) = fault(b"PUT a 1\rPUT b 2\r");
         assert_eq!((before, number, error.code), (0, 1, ErrorCode::BadArguments));
         // With an LF somewhere, a CR is data.

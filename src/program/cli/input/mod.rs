@@ -1,4 +1,4 @@
-//! Input from the user: lines of text in any encoding, and Ctrl-C.
+//! Input from the user: lines of text, and Ctrl-C.
 //!
 //! | file | content |
 //! |---|---|

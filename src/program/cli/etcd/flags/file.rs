@@ -10,7 +10,8 @@ use super::Flags;
 use super::table::{self, Flag};
 use super::values::{self, Kind};
 use super::yaml::{self, YamlMapping, YamlValue};
-use raftkv_args::invisible::{Invisible, decode_typed_file};
+use raftkv_args::invisible::Invisible;
+use raftkv_base::text::decode_file;
 
 /// etcd's sample has 4 KiB. The limit also bounds the memory that aliases can take.
 const FILE_BYTES_MAX: u64 = 64 * 1024;
@@ -42,7 +43,7 @@ pub fn read(path: &Path) -> Result<Flags, String> {
 }
 
 pub fn parse(content: &[u8]) -> Result<Flags, String> {
-    let text = decode_typed_file(content)?;
+    let text = decode_file(content).map_err(|why| why.to_string())?;
     let mut invisible = invisible_characters(&text);
     match parse_text(&text) {
         Ok(mut flags) => {

@@ -88,7 +88,7 @@ mod tests {
     fn a_warning_names_small_letters_an_invisible_character_and_a_carriage_return() {
         for (name, value, cause) in [
             ("etcd_name", "a", "write ETCD_NAME"),
-            ("\u{feff}ETCD_NAME", "a", "byte-order"),
+            ("\u{feff}ETCD_NAME", "a", "U+FEFF"),
             ("\u{a0}ETCD_NAME", "a", "U+00A0"),
             ("ETCD_NAME", "a\u{200b}", "U+200B"),
             ("ETCD_NAME", "a\r", "CRLF"),

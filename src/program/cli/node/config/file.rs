@@ -13,7 +13,8 @@ use toml::{Spanned, Value};
 use super::{Sourced, Sources, is_list, is_path, options, partial};
 use crate::arguments::pasted::about_typographic_quote;
 use crate::arguments::shell_syntax::ShellSyntax;
-use raftkv_args::invisible::{Invisible, decode_typed_file};
+use raftkv_args::invisible::Invisible;
+use raftkv_base::text::decode_file;
 
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 const FORM: &str = "write one option a line, with quotes around text, as in listen = \"127.0.0.1:5001\"";
@@ -29,7 +30,7 @@ pub fn read(path: &Path) -> Result<Sources, String> {
 
 /// Relative paths in `content` start at the folder of `path`.
 pub fn parse_file(content: &[u8], path: &Path) -> Result<Sources, String> {
-    let text = decode_typed_file(content).map_err(|why| format!("{}: {why}", path.display()))?;
+    let text = decode_file(content).map_err(|why| format!("{}: {why}", path.display()))?;
     let location = |offset: usize| {
         format!("{}:{}", path.display(), 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count())
     };
