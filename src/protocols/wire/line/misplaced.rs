@@ -149,11 +149,25 @@ pub(super) fn may_store_option(key: &[u8], value: &[u8]) -> bool {
     }
     // Without a comment, a phrase stands at one end of the value. Only an argument in quotes makes it longer.
     let words = value.split(|byte| *byte == b' ').map(without_semicolons).filter(|word| !word.is_empty());
+    if begins_phrase(key) || words.clone().next().is_some_and(begins_phrase) {
+        return true;
+    }
     let is_suspect =
         |word: &[u8]| matches!(word, [.., b'"' | b'\'']) || word.split(|byte| *byte == b'=').any(begins_phrase);
-    is_suspect(key)
-        || words.clone().next().is_some_and(is_suspect)
-        || words.rev().take(TRAILING_WORDS_MAX).any(is_suspect)
+    may_end_in_phrase(key, value) && words.rev().take(TRAILING_WORDS_MAX).any(is_suspect)
+}
+
+/// Lets most JSON and most sentences pass. A phrase ends in a keyword, a number or a unit, unless it compares with a value.
+fn may_end_in_phrase(key: &[u8], value: &[u8]) -> bool {
+    let value = without_semicolons(value);
+    let may_compare = |at: usize| {
+        matches!(value[..at], [.., b'i' | b'I'])
+            && value[at + 1..].iter().find(|byte| !b" =;".contains(byte)).is_some_and(|next| b"eEvVbB".contains(next))
+    };
+    value.last().is_none_or(|last| last.is_ascii_alphanumeric() || matches!(last, b' ' | b'='))
+        || value.ends_with(key)
+        // This finds each `IFEQ`, `IF VALUE` and `IF BYTES`.
+        || memchr::memchr2_iter(b'f', b'F', value).any(may_compare)
 }
 
 fn is_plain_word(text: &[u8]) -> bool {
@@ -417,9 +431,13 @@ mod tests {
     fn a_written_put_has_no_option_at_either_end_of_a_longer_value() {
         let phrases =
             ["nx", "IF value != old", "ifeq 'a b c d e f g'", "ttl 5 s", "a=ex 5;", "ttl=5s", "--ttl", "Lease 1f"];
+        let phrases =
+            [&phrases[..], &["nx=", "ifeq {}", "IF  BYTES < a.", "if=value ?", "if; value ?", "px 5 k/"]].concat();
         let fillers = ["", "k", "get", "; ; ; ; ; ;", "# a b c d e f g", "a b c d e f g", "a  b", "{\"a\": \"b\"}"];
         let mut quoted = 0;
-        for (key, phrase) in ["k", "ttl", "a b"].into_iter().flat_map(|key| phrases.map(|phrase| (key, phrase))) {
+        for (key, phrase) in
+            ["k", "k/", "ttl", "a b"].into_iter().flat_map(|key| phrases.iter().map(move |phrase| (key, phrase)))
+        {
             for (before, after) in fillers.into_iter().flat_map(|before| fillers.map(|after| (before, after))) {
                 let mut line = bytes::BytesMut::new();
                 crate::write_put(key.as_bytes(), format!("{before} {phrase} {after}").trim().as_bytes(), &mut line);

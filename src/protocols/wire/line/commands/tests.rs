@@ -210,15 +210,35 @@ fn the_line_of_a_put_stores_the_same_bytes_even_as_the_first_line() {
 
 #[test]
 fn the_line_of_a_put_has_no_misplaced_option() {
-    const WORDS: [&str; 12] =
-        ["k", "nx", "ttl", "30s", "if", "absent", "value", "ifeq", "--ttl", "-e", "\"", "\u{2014}json"];
-    for seed in 0..20_000 {
+    const WORDS: [&str; 20] = [
+        "k",
+        "nx",
+        "ttl",
+        "30s",
+        "if",
+        "absent",
+        "value",
+        "ifeq",
+        "--ttl",
+        "-e",
+        "\"",
+        "\u{2014}json",
+        "k.",
+        "BYTES",
+        "=",
+        "a=if",
+        ";",
+        "'a'",
+        "}",
+        "get",
+    ];
+    for seed in 0..100_000 {
         let random = &mut Random::new(seed);
         let mut words = |count_max| {
             let count = 1 + random.below(count_max);
             Bytes::from(Vec::from_iter((0..count).map(|_| WORDS[random.below(WORDS.len() as u64) as usize])).join(" "))
         };
-        let (key, value) = (words(2), words(5));
+        let (key, value) = (words(2), words(7));
         let mut line = BytesMut::new();
         write_put(&key, &value, &mut line);
         let line = line.trim_suffix(b"\n");
