@@ -56,5 +56,5 @@ pub use raftkv_api::quoting::{
 pub use ranges::{Selection, prefix_to_delete, range_between, range_to_delete};
 pub use reader::LineReader;
 pub use replies::{LineForm, write_change, write_found, write_reply, write_reply_as};
-pub use simple::simple_line;
+pub use simple::{simple_line, simple_put};
 pub use timelines::timelines_text;

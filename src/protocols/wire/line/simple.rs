@@ -13,8 +13,7 @@ pub fn simple_line(input: &[u8]) -> Option<SimpleRequest<'_>> {
         (SimpleAction::Get(whole_word(key)?), line_bytes)
     } else if has_verb(b"PUT ") {
         let (words, line_bytes) = arguments(input, b"PUT ".len())?;
-        let space = memchr::memchr(b' ', words)?;
-        let (key, value) = (unquoted(&words[..space])?, unquoted(&words[space + 1..])?);
+        let (key, value) = key_and_value(words)?;
         (SimpleAction::Write(SimpleWrite::Put { key, value }), line_bytes)
     } else if has_verb(b"DELETE ") {
         let (key, line_bytes) = arguments(input, b"DELETE ".len())?;
@@ -23,6 +22,17 @@ pub fn simple_line(input: &[u8]) -> Option<SimpleRequest<'_>> {
         return None;
     };
     SimpleRequest::checked(action, IfNotLeading::Forward, line_bytes)
+}
+
+/// The key and the value of a `PUT` without quotes, of any size. `line` has no line end. The caller checks the limits.
+pub fn simple_put(line: &[u8]) -> Option<(&[u8], &[u8])> {
+    key_and_value(line.strip_prefix(b"PUT ")?)
+}
+
+#[inline(always)]
+fn key_and_value(words: &[u8]) -> Option<(&[u8], &[u8])> {
+    let space = memchr::memchr(b' ', words)?;
+    Some((unquoted(&words[..space])?, unquoted(&words[space + 1..])?))
 }
 
 /// The text between the verb and the line end, and the length of the whole line.

@@ -70,7 +70,9 @@ pub enum ExportPosition {
 impl ExportPosition {
     pub fn after(self, line: &[u8], ending: Ending) -> ExportPosition {
         let mut position = self;
-        for mark in Mark::in_line(raftkv_wire::without_mark(line)) {
+        let line = raftkv_wire::without_mark(line);
+        let is_command = line.first().is_some_and(u8::is_ascii_alphabetic);
+        for mark in if is_command { Vec::new() } else { Mark::in_line(line) } {
             position = match (mark, position) {
                 (Mark::Start, ExportPosition::Inside) => return ExportPosition::AtCut,
                 (Mark::Start, _) => ExportPosition::Inside,

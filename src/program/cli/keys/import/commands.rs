@@ -2,6 +2,7 @@
 //!
 //! No message repeats the line. People import the wrong file, and settings hold passwords.
 
+use bytes::Bytes;
 use raftkv_api::quoting::is_printable_ascii;
 use raftkv_api::{Action, Error, ErrorCode, Lifetime, Operation, Request};
 use raftkv_disk::packed_with;
@@ -49,11 +50,13 @@ fn check_encoding(line: &[u8]) -> Result<(), Error> {
 }
 
 /// Reads a `PUT`, which may have a `TTL` before it. `None`: the line is empty.
-pub fn read_put(line: &[u8]) -> Result<Option<KeyWrite>, Error> {
-    // Most lines need only this one scan.
+pub fn read_put(line: &Bytes) -> Result<Option<KeyWrite>, Error> {
+    // Most lines need only this one scan, and no copy.
     if !is_printable_ascii(line) {
         check_encoding(line)?;
         raftkv_wire::check_returns(line).map_err(|_| wrong(CR_ALONE))?;
+    } else if let Some((key, value)) = raftkv_wire::simple_put(line) {
+        return Ok(Some(KeyWrite { key: line.slice_ref(key), value: line.slice_ref(value), ttl: None }));
     }
     let masked = |error: &Error| Error::new(error.code, masked_message(line, LineContext::Alone, error));
     match raftkv_wire::parse_line(line) {

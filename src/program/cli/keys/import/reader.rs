@@ -121,7 +121,7 @@ impl Reader<'_> {
         }
     }
 
-    fn read_command(&mut self, line: &[u8]) -> Result<(), ImportError> {
+    fn read_command(&mut self, line: &Bytes) -> Result<(), ImportError> {
         let (number, ending) = (self.input.line(), self.input.ending());
         if line.len() > RECORD_BYTES_MAX {
             let has_returns = raftkv_wire::check_returns(line).is_err();
