@@ -21,12 +21,10 @@ use super::ranges::{PageFiller, in_order, merged};
 use super::result::TransactionError;
 use super::store::view::View;
 use super::stored::PlainRecord;
-use super::tree::Path;
+use super::tree::{PREFETCHED_MAX, Path};
 
-const PATHS_MAX: usize = 16;
-
-/// The paths to some changed keys, by the address of the key. A wrong path costs only a search.
-type PathHints = SmallVec<(usize, Path), PATHS_MAX>;
+/// The paths to changed keys, by the address of the key. A wrong path costs only a search.
+type PathHints = SmallVec<(usize, Path), PREFETCHED_MAX>;
 
 pub struct Draft<'a> {
     pub stored: View<'a>,
@@ -71,13 +69,14 @@ impl DraftChanges {
     /// are left for the backlog.
     #[inline]
     pub fn write(self, writer: &mut KeyWriter<'_>) -> Option<PendingChanges> {
-        let DraftChanges { changes, cleared, paths, expiries } = self;
+        let DraftChanges { changes, cleared, mut paths, expiries } = self;
         if !cleared.is_empty() {
             return Some(PendingChanges::new(changes, expiries, cleared));
         }
+        paths.sort_unstable_by_key(|(address, _)| *address);
         for (key, record) in &changes {
-            let hint = paths.iter().find(|(address, _)| *address == key.as_ptr().addr());
-            writer.set_at(hint.map_or_else(Path::default, |(_, path)| *path), key, record.as_ref());
+            let hint = paths.binary_search_by_key(&key.as_ptr().addr(), |(address, _)| *address);
+            writer.set_at(hint.map_or_else(|_| Path::default(), |at| paths[at].1), key, record.as_ref());
         }
         expiries.iter().for_each(|(key, expiry)| writer.set_expiry(key, *expiry));
         None
@@ -190,16 +189,24 @@ impl<'a> Draft<'a> {
         Ok(count)
     }
 
+    #[inline]
     pub fn put(&mut self, key: &Bytes, value: &[u8], expiry: Option<KeyExpiry>) {
+        self.put_at(Path::default(), key, value, expiry);
+    }
+
+    /// Like [`Draft::put`], with the probable `path` to the stored key.
+    pub fn put_at(&mut self, path: Path, key: &Bytes, value: &[u8], expiry: Option<KeyExpiry>) {
         let is_cleared = self.is_cleared(key);
         let change = self.changes.entry(key.clone());
         let old = match &change {
             Entry::Occupied(changed) => changed.get().clone(),
             Entry::Vacant(_) if is_cleared => None,
             Entry::Vacant(_) => {
-                let (stored, path) = self.stored.records().locate(key);
-                // The store need not search for the first keys again.
-                if self.paths.len() < PATHS_MAX {
+                let records = self.stored.records();
+                let (stored, path) =
+                    records.get_at(path, key).map_or_else(|| records.locate(key), |stored| (Some(stored), path));
+                // The store need not search for the key again.
+                if stored.is_some() {
                     self.paths.push((key.as_ptr().addr(), path));
                 }
                 stored.cloned()

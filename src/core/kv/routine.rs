@@ -1,6 +1,7 @@
 //! Runs a routine on a draft. `api::routine` defines the instructions. Pure.
 
 use std::collections::BTreeMap;
+use std::mem;
 use std::ops::Bound;
 use std::time::Duration;
 
@@ -29,6 +30,7 @@ use super::result::TransactionError;
 use super::script::{hash_of_key, hash_of_names};
 use super::store::view::{RevisionError, View};
 use super::stored::Version;
+use super::tree::{PREFETCHED_MAX, Path};
 
 // A page decides whether a logged routine fails, so its limits are format constants here.
 const _: () = assert!(SCAN_VISITS_MAX == TRANSACTION_KEYS_MAX && SCAN_PAGE_BYTES_MAX == 192 * 1024);
@@ -184,6 +186,8 @@ pub(super) struct RoutineRunner<'d, 'a> {
     may_read_past: bool,
     /// Only a logged routine has a previous one.
     has_previous_held: bool,
+    /// The probable path to the key of the next put.
+    next_path: Path,
 }
 
 impl<'d, 'a> RoutineRunner<'d, 'a> {
@@ -196,6 +200,7 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
             effects: RoutineEffects::default(),
             may_read_past: true,
             has_previous_held: false,
+            next_path: Path::default(),
         }
     }
 
@@ -210,6 +215,22 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
             self.draft.read_bytes += returned.read_bytes();
         }
         self.check_limits().map(|()| returned)
+    }
+
+    /// Runs a long list, such as the puts of an import. The cache misses of several puts overlap.
+    fn run_with_prefetch(&mut self, instructions: &[Instruction]) -> Result<Vec<InstructionResult>, RoutineError> {
+        let mut results = Vec::with_capacity(instructions.len());
+        for chunk in instructions.chunks(PREFETCHED_MAX) {
+            let keys = chunk.iter().map_while(|inner| match inner {
+                Instruction::Put { key, .. } => Some(&key[..]),
+                _ => None,
+            });
+            for (inner, path) in chunk.iter().zip(self.draft.stored.records().prefetch(keys)) {
+                self.next_path = path;
+                results.push(self.run(inner)?);
+            }
+        }
+        Ok(results)
     }
 
     fn check_limits(&self) -> Result<(), RoutineError> {
@@ -229,8 +250,13 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
         Ok(match instruction {
             If { conditions, then, otherwise } => {
                 let held = self.all_hold(conditions)?;
-                let results = if held { then } else { otherwise }.iter().map(|inner| self.run(inner));
-                InstructionResult::Branch { held, results: results.collect::<Result<_, _>>()? }
+                let branch = if held { then } else { otherwise };
+                let results = if branch.len() > PREFETCHED_MAX {
+                    self.run_with_prefetch(branch)?
+                } else {
+                    branch.iter().map(|inner| self.run(inner)).collect::<Result<_, _>>()?
+                };
+                InstructionResult::Branch { held, results }
             }
             Refuse(sentence) => return Err(RoutineError::Refused(sentence.clone())),
             Get(key) => draft
@@ -245,7 +271,7 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
             Scan { scan, at: Some(at) } => self.scan_past(scan, *at)?,
             Page { scan, at } => self.page(scan, at.unwrap_or(draft.stored.revision()), SCAN_PAGE_BYTES_MAX)?,
             Put { key, value, expiry } => {
-                self.draft.put(key, value, self.expiry(key, *expiry)?);
+                self.draft.put_at(mem::take(&mut self.next_path), key, value, self.expiry(key, *expiry)?);
                 InstructionResult::Done
             }
             Retime { key, expiry } => self.copy(key, key, self.expiry(key, *expiry)?),
