@@ -429,15 +429,25 @@ mod tests {
 
     #[test]
     fn a_written_put_has_no_option_at_either_end_of_a_longer_value() {
-        let phrases =
-            ["nx", "IF value != old", "ifeq 'a b c d e f g'", "ttl 5 s", "a=ex 5;", "ttl=5s", "--ttl", "Lease 1f"];
-        let phrases =
-            [&phrases[..], &["nx=", "ifeq {}", "IF  BYTES < a.", "if=value ?", "if; value ?", "px 5 k/"]].concat();
+        let phrases = [
+            "nx",
+            "IF value != old",
+            "ifeq 'a b c d e f g'",
+            "ttl 5 s",
+            "a=ex 5;",
+            "ttl=5s",
+            "--ttl",
+            "Lease 1f",
+            "nx=",
+            "ifeq {}",
+            "IF  BYTES < a.",
+            "if=value ?",
+            "if; value ?",
+            "px 5 k/",
+        ];
         let fillers = ["", "k", "get", "; ; ; ; ; ;", "# a b c d e f g", "a b c d e f g", "a  b", "{\"a\": \"b\"}"];
         let mut quoted = 0;
-        for (key, phrase) in
-            ["k", "k/", "ttl", "a b"].into_iter().flat_map(|key| phrases.iter().map(move |phrase| (key, phrase)))
-        {
+        for (key, phrase) in ["k", "k/", "ttl", "a b"].into_iter().flat_map(|key| phrases.map(|phrase| (key, phrase))) {
             for (before, after) in fillers.into_iter().flat_map(|before| fillers.map(|after| (before, after))) {
                 let mut line = bytes::BytesMut::new();
                 crate::write_put(key.as_bytes(), format!("{before} {phrase} {after}").trim().as_bytes(), &mut line);

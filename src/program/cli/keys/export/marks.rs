@@ -38,6 +38,10 @@ impl Mark {
     /// The marks of a line, in their order. `line` has no line end.
     fn in_line(line: &[u8]) -> Vec<Mark> {
         const BOTH: [Mark; 2] = [Mark::Start, Mark::End];
+        // Most lines are commands.
+        if line.first().is_some_and(u8::is_ascii_alphabetic) {
+            return Vec::new();
+        }
         if let Some(mark) = BOTH.into_iter().find(|mark| line == mark.bytes(Format::Text)) {
             return vec![mark];
         }
@@ -70,9 +74,7 @@ pub enum ExportPosition {
 impl ExportPosition {
     pub fn after(self, line: &[u8], ending: Ending) -> ExportPosition {
         let mut position = self;
-        let line = raftkv_wire::without_mark(line);
-        let is_command = line.first().is_some_and(u8::is_ascii_alphabetic);
-        for mark in if is_command { Vec::new() } else { Mark::in_line(line) } {
+        for mark in Mark::in_line(raftkv_wire::without_mark(line)) {
             position = match (mark, position) {
                 (Mark::Start, ExportPosition::Inside) => return ExportPosition::AtCut,
                 (Mark::Start, _) => ExportPosition::Inside,

@@ -37,7 +37,7 @@ impl KeyWrite {
     /// The size in a routine. A TTL adds two conditions in three parts, and each condition names the key as a range.
     pub fn cost_bytes(&self) -> usize {
         let conditions_bytes = 4 * (self.key.len() + COMMAND_OVERHEAD_BYTES);
-        self.key.len() + self.value.len() + COMMAND_OVERHEAD_BYTES + self.ttl.map_or(0, |_| conditions_bytes)
+        self.as_put().cost_bytes() + self.ttl.map_or(0, |_| conditions_bytes)
     }
 
     fn put(&self, leased_keys: &BTreeSet<&Bytes>) -> Instruction {
