@@ -24,7 +24,7 @@ pub enum Error {
     /// client does not send it again.
     #[error(
         "the outcome of the write is unknown, {address}: {why}; it may have been applied, or may still be applied \
-         later; see raftkv manual retries"
+         later; see raftkv manual clients#safe-retries"
     )]
     OutcomeUnknown { address: String, why: String },
     /// A request got no answer in time. The request was either a read, or the request that opens a session before a

@@ -44,7 +44,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has seen many elections"
-          description: Check the disks and the network. See raftkv manual tuning.
+          description: Check the disks and the network. See raftkv manual monitoring#tuning.
       - alert: RaftkvFollowerLags
         expr: raftkv_peer_lag_entries > 10000
         for: 5m
@@ -65,7 +65,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} answers {{ $labels.code }}"
-          description: See raftkv manual troubleshooting.
+          description: See raftkv manual messages#troubleshooting.
       - alert: RaftkvDiskFills
         expr: raftkv_disk_free_bytes / raftkv_disk_size_bytes < 0.1
         for: 5m

@@ -1,4 +1,4 @@
-//! Users, roles and quotas, and the one check of permissions. `raftkv manual users` is for users. Pure: the callers bring the
+//! Users, roles and quotas, and the one check of permissions. `raftkv manual security` is for users. Pure: the callers bring the
 //! time and the random bytes.
 //!
 //! A client logs in at any node, and its connection gets a *caller*: the number of its credential. Each request carries that number.

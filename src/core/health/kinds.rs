@@ -90,7 +90,7 @@ kinds! {
         "Start the nodes that are down. Otherwise see raftkv manual on-call#data-corruption.";
     AllLogsIncomplete: "all_logs_incomplete", Critical, [], OnChange,
         "Every voter has lost the end of its log.",
-        "Bring back a node with an intact disk. Otherwise see raftkv manual recovery.";
+        "Bring back a node with an intact disk. Otherwise see raftkv manual on-call#disaster-recovery.";
     LogBeyondRepair: "log_beyond_repair", Critical, [], OnChange,
         "No peer can repair the node's log, so the node may not start again.",
         "Keep the node running, and run raftkv backup.";
@@ -200,7 +200,7 @@ kinds! {
     // Security.
     CertificateExpires: "certificate_expires", Warning, [], AtSource,
         "A certificate or its authority expires soon, or has expired.",
-        "Renew it; see raftkv manual tls.";
+        "Renew it; see raftkv manual security#tls-and-certificates.";
     CertificateFiles: "certificate_files", Warning, [], AtSource,
         "A certificate or a revocation list is revoked, missing or unusable.",
         "Correct the named file.";

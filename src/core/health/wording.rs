@@ -399,7 +399,7 @@ fn directory_advice(id: NodeId, advice: &DirectoryAdvice, names: OptionNames) ->
         ),
         DirectoryAdvice::NoMajority => {
             "it can't rejoin, because the other voters are no majority. Start it with its previous \
-             directory; if that directory is lost for good, see raftkv manual recovery"
+             directory; if that directory is lost for good, see raftkv manual on-call#disaster-recovery"
                 .into()
         }
         DirectoryAdvice::NoLeader => {

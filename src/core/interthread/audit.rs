@@ -1,6 +1,6 @@
 //! The events of the audit log, and the way out of the consensus thread. The program writes the file.
 //!
-//! An event names keys, but never a value, a password, a hash or a token. `raftkv manual audit` lists the events.
+//! An event names keys, but never a value, a password, a hash or a token. `raftkv manual formats` lists the events.
 
 use std::fmt::Debug;
 

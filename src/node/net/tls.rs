@@ -178,7 +178,8 @@ impl TlsPolicy {
         let is_protected = transport.is_encrypted() || remote.ip().to_canonical().is_loopback();
         if !is_protected && self.secret_warnings.lock().allows(raftkv_clock::instant()) {
             log::warn!(
-                "net: {remote} has sent a password or a token without TLS; see raftkv manual tls (logged at most every {} s)",
+                "net: {remote} has sent a password or a token without TLS; see raftkv manual security#tls-and-certificates \
+                 (logged at most every {} s)",
                 WARNING_PAUSE.as_secs()
             );
         }

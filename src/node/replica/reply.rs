@@ -83,7 +83,8 @@ pub fn write_expired(leader: Option<Leader>) -> Reply {
     if let Some(reply) = crate::mutants::expired_write_as_timeout(&leader) {
         return reply;
     }
-    let message = "the write was not confirmed in time and may still take effect, even after a later read; see raftkv manual retries";
+    let message = "the write was not confirmed in time and may still take effect, even after a later read; see raftkv manual \
+                   clients#safe-retries";
     Reply::refused(ErrorCode::OutcomeUnknown, message, leader)
 }
 

@@ -114,7 +114,8 @@ pub fn warn_about_plain_text(address: &str) {
     static WARNED: Once = Once::new();
     WARNED.call_once(|| {
         warn(&format!(
-            "warning: unless {address} demands TLS, the password or token travels there as plain text; use --certs, see raftkv manual tls"
+            "warning: unless {address} demands TLS, the password or token travels there as plain text; use --certs, see raftkv manual \
+             security#tls-and-certificates"
         ));
     });
 }

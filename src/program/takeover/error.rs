@@ -38,7 +38,7 @@ pub enum TakeoverError {
 }
 
 fn unfinished(cause: impl Display, consequence: &str) -> String {
-    format!("etcd's data are not taken over: {cause}. {consequence} (raftkv manual takeover)")
+    format!("etcd's data are not taken over: {cause}. {consequence} (raftkv manual swap#the-takeover)")
 }
 
 /// The takeover's own sentences name etcd's flags. Only the errors of the new data directory name options of a node.

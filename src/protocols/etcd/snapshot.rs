@@ -60,7 +60,7 @@ fn lacks_quorum(error: &Error) -> bool {
 pub(crate) fn refusal(why: &str) -> CallError {
     let message = format!(
         "this node saves no snapshot: {why}. If the quorum is lost for good, stop the node, and run raftkv recover on the \
-         data directory of a survivor; see raftkv manual recovery"
+         data directory of a survivor; see raftkv manual on-call#disaster-recovery"
     );
     CallError::new(Code::FailedPrecondition, message)
 }

@@ -162,11 +162,15 @@ fn about_expiry(trust: &Trust, now: SystemTime) -> Option<String> {
     let (_, depth, when) = warnings.min()?;
     if let Some(counterpart) = trust.counterpart().filter(|_| depth == 0) {
         let side = if counterpart.is_peer() { "peers" } else { "clients" };
-        return Some(format!("its certificate for {side} {when}: renew it (raftkv manual tls)"));
+        return Some(format!(
+            "its certificate for {side} {when}: renew it (raftkv manual security#tls-and-certificates)"
+        ));
     }
     Some(match depth {
         0 => format!("its certificate {when}: renew it (raftkv certs renew), and replace the file"),
-        _ => format!("the authority of its certificate {when}: change the authority (raftkv manual tls)"),
+        _ => format!(
+            "the authority of its certificate {when}: change the authority (raftkv manual security#tls-and-certificates)"
+        ),
     })
 }
 

@@ -1,5 +1,5 @@
 //! Certificates for clients and nodes. Both sides of a connection show one, except for a client that logs in. raftkv dials with TLS 1.3, and a node
-//! also accepts TLS 1.2 from other clients. See the page `tls` of the manual.
+//! also accepts TLS 1.2 from other clients. See the page `security` of the manual.
 //!
 //! # For maintainers
 //!

@@ -1,4 +1,4 @@
-//! The steps of the manual's page `users`, and the ways to log in.
+//! The steps of the manual's page `security`, and the ways to log in.
 
 use serde_json::{Value, json};
 

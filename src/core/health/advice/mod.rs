@@ -18,7 +18,7 @@ use raftkv_base::NodeId;
 use crate::ProblemKind;
 use crate::next_step::{NextStep, has_data};
 
-/// Released messages name these former pages of the manual. The page shows the section that has their content now.
+/// The messages of version 0.3.5 name these former pages of the manual. The page shows the section that has their content now.
 const FORMER_PAGES: [(&str, &str); 2] =
     [("recovery", "on-call#disaster-recovery"), ("tls", "security#tls-and-certificates")];
 

@@ -7,7 +7,8 @@ use raftkv_base::{InstanceId, NodeId, words};
 
 use super::{NextStep, Survivor};
 
-pub const LAST_RESORT: &str = "Only if too many data directories are lost for good, see raftkv manual recovery";
+pub const LAST_RESORT: &str =
+    "Only if too many data directories are lost for good, see raftkv manual on-call#disaster-recovery";
 /// An empty or restarted node may lack users until there is a leader.
 pub const ROOT_LOGIN_ADVICE: &str =
     "with TLS, run raftkv status with root's certificate (--certs certs/root), which a node can check without a leader";
@@ -68,7 +69,7 @@ impl fmt::Display for NextStep {
             NextStep::Recover { lost, survivor } => write!(
                 f,
                 "too few voters have their data. {}Only if those data are lost for good, stop all nodes, and {} This loses \
-                 the writes that never reached that node; see raftkv manual recovery",
+                 the writes that never reached that node; see raftkv manual on-call#disaster-recovery",
                 about_lost(lost),
                 how_to_recover(survivor)
             ),

@@ -24,7 +24,9 @@ impl UnverifiedPeers {
     /// The ways to get authentication between members that are not on loopback.
     pub fn advice(self) -> String {
         if self == UnverifiedPeers::OnLoopback {
-            return "start all nodes with --certs, and without --tls-mode optional; see raftkv manual tls".to_string();
+            return "start all nodes with --certs, and without --tls-mode optional; see raftkv manual \
+                    security#tls-and-certificates"
+                .to_string();
         }
         format!(
             "use peer URLs with https:// and --peer-trusted-ca-file, or accept the risk with {TRUST_VARIABLE}=on on all members; \

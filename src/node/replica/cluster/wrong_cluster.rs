@@ -128,7 +128,7 @@ fn describe(id: NodeId, other: &OtherCluster, names: OptionNames) -> String {
             "node {id} is the wrong cluster, and serves no data: it has started alone on an empty directory, but node \
              {node} at {address} lists it as a member of cluster {cluster}. Stop it, and check that its volume is \
              mounted. If its data is lost, start it with an empty directory, {join} {address} and {}. If that \
-             cluster has no majority without this node, see raftkv manual recovery. If this node has the right data, \
+             cluster has no majority without this node, see raftkv manual on-call#disaster-recovery. If this node has the right data, \
              stop the nodes of that cluster, and restart it",
             names.name(NodeOption::AutoRejoin)
         ),

@@ -17,7 +17,8 @@ use raftkv_disk::ImageError;
 use super::shown;
 
 const IS_ON: &str = "authentication stays on: a cluster of several nodes needs certificates unless all are on loopback, and a user \
-                     that compacts, such as that of kube-apiserver, needs the role compact (raftkv manual users)";
+                     that compacts, such as that of kube-apiserver, needs the role compact (raftkv manual \
+                     security#users-permissions-and-quotas)";
 
 #[derive(Default)]
 pub(super) struct ConvertedUsers {

@@ -22,7 +22,7 @@ Examples:
   raftkv auth enable
   raftkv auth check ada write invoices/7 --user root
 
-See raftkv manual users.")]
+See raftkv manual security#users-permissions-and-quotas.")]
 pub struct AuthArgs {
     #[command(subcommand)]
     command: AuthCommand,

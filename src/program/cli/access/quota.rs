@@ -30,7 +30,8 @@ Examples:
   raftkv quota change shop/ --bytes 2GiB    keeps the bound on keys
   raftkv quota list
 
-A quota holds for all users, also while authentication is off. Deletes always work. See raftkv manual users.")]
+A quota holds for all users, also while authentication is off. Deletes always work. See raftkv manual \
+security#quotas-and-rate-limits.")]
 pub struct QuotaArgs {
     #[command(subcommand)]
     command: QuotaCommand,

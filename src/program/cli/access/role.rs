@@ -26,7 +26,8 @@ Examples:
   raftkv role grant billing read --from prices/a --before prices/n
   raftkv role revoke billing --prefix invoices/
 
-For a user with a home, a rule must name the stored key, which begins with the home. See raftkv manual users.")]
+For a user with a home, a rule must name the stored key, which begins with the home. See raftkv manual \
+security#users-permissions-and-quotas.")]
 pub struct RoleArgs {
     #[command(subcommand)]
     command: RoleCommand,

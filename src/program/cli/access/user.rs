@@ -36,7 +36,7 @@ Examples:
   raftkv user add prometheus --role monitor --no-password
   raftkv user token add prometheus scraper > prometheus.token
 
-See raftkv manual users.")]
+See raftkv manual security#users-permissions-and-quotas.")]
 pub struct UserArgs {
     #[command(subcommand)]
     command: UserCommand,

@@ -26,7 +26,7 @@ Examples:
   raftkv node --id 1 --certs certs/node1 --listen 10.0.0.1:5001 --advertise db1:5001 --peer 2=db2:5001 --peer 3=db3:5001
   raftkv status --server db1 --certs certs/client
   raftkv certs add certs 4=db4 billing        a further node, and a further client
-  raftkv certs add-user certs root            logs in as the user root; see raftkv manual users")]
+  raftkv certs add-user certs root            logs in as the user root; see raftkv manual security")]
 pub struct CertsArgs {
     #[command(subcommand)]
     verb: CertsVerb,

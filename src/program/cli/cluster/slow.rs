@@ -23,7 +23,7 @@ const PEAKS_SHOWN_MAX: usize = 5;
 #[command(after_help = "\
 Each node lists the requests of its own clients, in all protocols. The node's option --slow-ms sets the threshold. \
 The output begins with the clients that have caused the most work in the last hour, and ends with the present ones. \
-raftkv manual slow explains the causes.
+raftkv manual messages#causes-of-slow-requests explains the causes.
 
 Examples:
   raftkv slow

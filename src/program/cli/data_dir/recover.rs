@@ -54,7 +54,7 @@ Two histories exist. This makes a new cluster of this node's history alone. Befo
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Stop the node first. The command shows what the node has and what may be missing, and changes nothing before you have \
-answered yes. The old files stay in a subdirectory of the data directory. See raftkv manual recovery.
+answered yes. The old files stay in a subdirectory of the data directory. See raftkv manual on-call#disaster-recovery.
 
 Examples:
   raftkv recover --new-cluster --data-dir d1

@@ -81,7 +81,7 @@ impl DeletedRange {
         if are_dropped {
             print_error(
                 "warning: the old values don't fit into the history, so raftkv revert can't bring them back, except from a \
-                 backup; see raftkv manual undo",
+                 backup; see raftkv manual backups#undo-and-undelete",
             );
         }
         are_dropped
@@ -135,7 +135,7 @@ impl DeletedRange {
             None => format!("raftkv revert can bring these keys back from revision {before}"),
         };
         format!(
-            "{undo}. If the old values exceed the history limit, they are gone within a minute; see raftkv manual undo"
+            "{undo}. If the old values exceed the history limit, they are gone within a minute; see raftkv manual backups#undo-and-undelete"
         )
     }
 }

@@ -30,7 +30,7 @@ Example:
 
 The command prints the word committed or unmet, then one line for each operation, and then END. If the input begins \
 with TXN, it must end with COMMIT. Use this form in files, so that a truncated file changes nothing. raftkv manual \
-transactions has all conditions and operations.
+keys has all conditions and operations.
 
 Exit status: 0 committed or ended by ABORT, 6 unmet, 1 refused, 3 unreachable, 4 outcome unknown.")]
 pub struct TransactionArgs {

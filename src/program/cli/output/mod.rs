@@ -162,7 +162,7 @@ pub fn fail(error: &Error, said: &str, json: bool) -> Exit {
 pub fn sentence(error: &Error) -> String {
     match error {
         Error::Unreachable { .. } if sentences::names_tls_failure(&error.message()) => {
-            format!("{}; see raftkv manual tls", error.message())
+            format!("{}; see raftkv manual security#tls-and-certificates", error.message())
         }
         Error::Unreachable { .. } => {
             format!("{}; start a node there, or name another one with --server or RAFTKV_SERVERS", error.message())

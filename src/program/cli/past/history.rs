@@ -27,7 +27,7 @@ const HEADER: [&str; 3] = ["REVISION", "DATE (LOCAL TIME)", "USER"];
 /// Shows who has changed a key, when, and to which value
 #[derive(Args, Debug)]
 #[command(after_help = "\
-The newest version comes first. The history reaches one hour back by default: see raftkv manual history.
+The newest version comes first. The history reaches one hour back by default: see raftkv manual keys#retention-and-compaction.
 
 Examples:
   raftkv history config/mode

@@ -21,7 +21,7 @@ pub const COMMANDS: &[ForeignCommand] = &[
         "elect",
         Nothing(
             "raftkv elect NAME --value VALUE -- COMMAND runs the command as the leader, and raftkv elect NAME --holder shows the \
-             leader. These elections are separate from those of etcd's clients; see raftkv manual locks",
+             leader. These elections are separate from those of etcd's clients; see raftkv manual etcd#the-locks-of-etcds-clients",
         ),
     ),
     ("lease grant TIME", Translate(grant_lease)),
@@ -67,7 +67,7 @@ pub const COMMANDS: &[ForeignCommand] = &[
         "compaction|compact",
         Nothing(
             "raftkv has no command for this, because the leader compacts the history by itself; a node that runs as etcd \
-             takes etcdctl compaction. See raftkv manual history",
+             takes etcdctl compaction. See raftkv manual keys#retention-and-compaction",
         ),
     ),
     (
@@ -86,7 +86,8 @@ pub const COMMANDS: &[ForeignCommand] = &[
     (
         "migrate",
         Nothing(
-            "raftkv has no such command; raftkv manual swap moves a cluster from etcd, and raftkv manual export copies keys",
+            "raftkv has no such command; raftkv manual swap moves a cluster from etcd, and raftkv manual \
+             keys#export-and-import copies keys",
         ),
     ),
     ("downgrade", Nothing("raftkv has no such command; raftkv manual upgrades has the steps of a rollback")),
@@ -371,7 +372,7 @@ fn restore(typed: &mut Typed) -> Vec<Suggestion> {
         typed.take_flag(about_members);
     }
     typed.note("raftkv restore makes a cluster of one node, which the others then join; see raftkv manual backups");
-    typed.note("for nodes that run as etcd, keep using etcdutl snapshot restore; see raftkv manual runbooks");
+    typed.note("for nodes that run as etcd, keep using etcdutl snapshot restore; see raftkv manual etcd-operations#etcds-runbooks");
     vec![Suggestion::from_words(&["restore", &typed.word_or(0, "FILE")])]
 }
 

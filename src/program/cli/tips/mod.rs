@@ -68,17 +68,17 @@ const OTHER_COMMANDS: &[ForeignCommand] = &[
     ("range PREFIX", Use("list --values {PREFIX}")),
     ("count PREFIX", Use("list --count {PREFIX}")),
     ("stat KEY", Noted("get --json {KEY}", "raftkv status shows the cluster")),
-    ("undo PREFIX|rollback PREFIX", Noted("revert {PREFIX} --to WHEN", "see raftkv manual undo")),
+    ("undo PREFIX|rollback PREFIX", Noted("revert {PREFIX} --to WHEN", "see raftkv manual backups#undo-and-undelete")),
     ("cas", Nothing("raftkv put --if-value OLD KEY NEW replaces only the expected value")),
     ("member rm|member del|member delete", Nothing("raftkv member remove ID removes a member")),
-    ("unlock", Nothing("raftkv lock releases its lock when its command ends; see raftkv manual locks")),
+    ("unlock", Nothing("raftkv lock releases its lock when its command ends; see raftkv manual coordination")),
     ("trace", Nothing("add --trace to a command, as in raftkv put --trace")),
     ("quit|exit", Nothing("each call of raftkv runs one command and ends; raftkv client opens a prompt")),
 ];
 
 /// Each suggestion of `raftkv lock` needs this note. A team that moves host by host would otherwise have two holders.
 const ABOUT_LOCKS: &str = "the locks of raftkv are separate from those of etcdctl and etcd's other clients, so one name can have \
-    a holder in each; all holders must use the same kind, see raftkv manual locks";
+    a holder in each; all holders must use the same kind, see raftkv manual etcd#the-locks-of-etcds-clients";
 const ABOUT_WATCH_COMMANDS: &str = "unlike in etcdctl, the command gets RAFTKV_KEY and RAFTKV_EVENT, and the value on its \
     standard input; see raftkv help watch";
 

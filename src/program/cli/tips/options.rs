@@ -7,7 +7,8 @@ pub const NO_SECRET_ARGUMENTS: &str =
 pub const ABOUT_PREVIEW: &str = "raftkv delete has no option --dry-run; raftkv list shows the keys of a prefix or range, and counts them with --count";
 const ABOUT_PORTS: &str =
     "--server needs the port of a node's --listen, 5001 by default; for a node that runs as etcd, name its peer port";
-const ABOUT_CERTIFICATES: &str = "DIR is a folder with ca.pem, cert.pem and key.pem; see raftkv manual tls";
+const ABOUT_CERTIFICATES: &str =
+    "DIR is a folder with ca.pem, cert.pem and key.pem; see raftkv manual security#tls-and-certificates";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Arity {

@@ -91,15 +91,15 @@ pub const COMMANDS: &[ForeignCommand] = &[
     ),
     (
         "config set|config rewrite|config resetstat",
-        Nothing("a node reads its options only at startup; see raftkv manual configuration"),
+        Nothing("a node reads its options only at startup; see raftkv manual commands#configuration"),
     ),
     ("auth REST", Translate(log_in)),
     ("acl whoami", Use("user show")),
     ("acl list|acl users", Use("user list")),
     ("acl getuser USER", Use("user show {USER}")),
     ("acl deluser USER", Use("user remove {USER}")),
-    ("acl setuser", Nothing("raftkv user add makes a user, and roles give it rights; see raftkv manual users")),
-    ("acl", Nothing("raftkv user and raftkv role manage the rights; see raftkv manual users")),
+    ("acl setuser", Nothing("raftkv user add makes a user, and roles give it rights; see raftkv manual security")),
+    ("acl", Nothing("raftkv user and raftkv role manage the rights; see raftkv manual security")),
     ("command", Use("help")),
     ("--eval", Nothing("raftkv has no command for scripts; redis-cli --eval works at a node's port, 5001 by default")),
     (

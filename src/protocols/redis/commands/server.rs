@@ -58,7 +58,9 @@ pub fn config(ReportInput { arguments, .. }: ReportInput) -> Result<RespValue, R
         ("get", patterns @ [_, ..]) => patterns,
         ("set", [name, _]) if keyword(name) == EVENTS_SETTING => return Ok(RespValue::OK),
         ("set", _) => {
-            return Err(RespValue::error("CONFIG SET changes no setting of a node; see raftkv manual configuration"));
+            return Err(RespValue::error(
+                "CONFIG SET changes no setting of a node; see raftkv manual commands#configuration",
+            ));
         }
         ("get", _) => return Err(RespValue::wrong_arity("config|get")),
         _ => return Err(unknown_subcommand(&arguments[0])),

@@ -167,7 +167,8 @@ pub fn about_open_port(option: &str, listen: &str, bound: SocketAddr, tls: Optio
     (!is_local(bound.ip()) && tls.is_none_or(|tls| tls.mode == TlsMode::Optional)).then(|| {
         format!(
             "{option} {listen} is reachable from other machines without TLS: passwords and data can travel as plain text, and \
-             unless authentication is on, every program that reaches the port can read and write all data; raftkv manual tls shows how to require certificates"
+             unless authentication is on, every program that reaches the port can read and write all data; raftkv manual \
+             security#tls-and-certificates shows how to require certificates"
         )
     })
 }

@@ -31,7 +31,7 @@ use listing::Listing;
 use promotion::{Ended, await_vote};
 
 const WITHOUT_QUORUM: &str = "A change of the members needs a quorum. Only if too many nodes are lost for good, raftkv recover makes a new \
-                              cluster from a survivor; see raftkv manual recovery";
+                              cluster from a survivor; see raftkv manual on-call#disaster-recovery";
 
 /// Shows or changes the members of the cluster
 #[derive(Args, Debug)]

@@ -29,7 +29,8 @@ pub fn lines(retention: &HistoryRetention, now: SystemTime, style: Style) -> Str
 pub fn line_about_excess(size: HistorySize, retention: &HistoryRetention) -> Option<&'static str> {
     let is_compacted = retention.limited_by != HistoryLimitKind::Quota;
     (is_compacted && size.plain_bytes > retention.plain_bytes_max?).then_some(
-        "the history is over its limit, so its oldest revisions will be gone within a minute; see raftkv manual undo\n",
+        "the history is over its limit, so its oldest revisions will be gone within a minute; see raftkv manual \
+         backups#undo-and-undelete\n",
     )
 }
 

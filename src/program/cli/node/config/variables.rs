@@ -64,7 +64,7 @@ pub fn check_names(arguments: &[OsString]) -> Result<(), String> {
                 return Err(format!("{variable} would hold no upgrade{cause}; name it {HOLD_VARIABLE}, or unset it"));
             }
             Some(meant) if is_for_node || !is_in_arguments(&value, meant, arguments) => format!("a node reads {meant}"),
-            None if is_for_node => "raftkv manual configuration has the names".to_string(),
+            None if is_for_node => "raftkv manual commands#configuration has the names".to_string(),
             _ => continue,
         };
         let cause = invisible_in_name(&variable);

@@ -36,7 +36,7 @@ const JUDGED_TOGETHER_MAX: usize = 128;
 #[command(after_help = "\
 The command shows its plan, and asks for confirmation. It writes the old values back, and deletes the keys that did \
 not exist at that moment. It skips a key that a client changes during the revert. It also skips a key whose lease or TTL \
-it would change, such as a lock's key, unless --exact names that key. See raftkv manual undo.
+it would change, such as a lock's key, unless --exact names that key. See raftkv manual backups#undo-and-undelete.
 
 WHEN is a revision, a duration before now, or a date. A date without a zone is local time.
 

@@ -78,7 +78,7 @@ pub(crate) fn checked_node_folder(path: &Path) -> Result<PathBuf, OpenError> {
     if awaits_takeover && !has_node(path) {
         return Err(refusal(
             path,
-            "holds data of etcd; to take them over, run raftkv etcd with etcd's flags (raftkv manual takeover)",
+            "holds data of etcd; to take them over, run raftkv etcd with etcd's flags (raftkv manual swap#the-takeover)",
         ));
     }
     Ok(node_folder(path))

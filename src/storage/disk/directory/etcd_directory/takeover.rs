@@ -71,7 +71,7 @@ impl TakeoverDirectory {
             directory.fence().map_err(|error| {
                 OpenError::Configuration(format!(
                     "an interrupted takeover can't finish its fence: {error}. etcd can't start here either; correct the cause, or \
-                     undo the takeover (raftkv manual takeover)"
+                     undo the takeover (raftkv manual swap#undo-an-unfinished-takeover)"
                 ))
             })?;
         }
@@ -281,7 +281,7 @@ impl TakeoverDirectory {
         if flat::has_node(&self.path) {
             log::warn!(
                 "the data are beside {}, not in it, so wipe and copy the whole data directory. They move at the first restart after \
-                 all members run version 0.3.2 or later (raftkv manual runbooks)",
+                 all members run version 0.3.2 or later (raftkv manual etcd-operations#etcds-runbooks)",
                 self.member.display()
             );
             return Ok(());
