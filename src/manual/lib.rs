@@ -84,11 +84,18 @@ pub const PAGES: &[Page] = &{
     pages
 };
 
-/// The name and the source of each example program. The pages link to them as `examples/NAME`.
+/// The name and the source of each example program, script and template. The pages link to them as `examples/NAME`.
 pub const EXAMPLES: &[(&str, &str)] = &[
     ("drill.sh", include_str!("examples/drill.sh")),
     ("tickets.py", include_str!("examples/tickets.py")),
     ("tickets.go", include_str!("examples/tickets.go")),
     ("service.py", include_str!("examples/service.py")),
     ("service.mjs", include_str!("examples/service.mjs")),
+    ("copy-redis.sh", include_str!("examples/copy-redis.sh")),
+    ("migrate-etcd.yaml", include_str!("examples/migrate-etcd.yaml")),
+    ("undo-takeover.sh", include_str!("examples/undo-takeover.sh")),
+    ("copy-etcd-settings.sh", include_str!("examples/copy-etcd-settings.sh")),
+    ("move-member.sh", include_str!("examples/move-member.sh")),
+    ("undo-move.sh", include_str!("examples/undo-move.sh")),
+    ("restore-pod.yaml", include_str!("examples/restore-pod.yaml")),
 ];

@@ -5,8 +5,8 @@ use std::process::Command;
 use raftkv::base::limits::PEER_PROTOCOL_LEVEL;
 
 use super::programs::{
-    as_etcd, as_raftkv, assert_earlier_programs_fail, commands_in, content, lacks_etcd, lacks_strace, put, shell,
-    spawn_until_call, start_etcd, start_raftkv, stop_all,
+    UNDO_TAKEOVER, as_etcd, as_raftkv, assert_earlier_programs_fail, commands_in, content, lacks_etcd, lacks_strace,
+    put, shell, spawn_until_call, start_etcd, start_raftkv, stop_all,
 };
 use super::{Member, READY, initial_cluster, members};
 use crate::common::{RAFTKV, eventually};
@@ -200,7 +200,7 @@ fn a_kill_at_any_step_of_the_fence_can_be_finished_and_undone() {
             }
             if !has_published {
                 shell(member, "rm -rf undone; mkdir undone; cp -a --sparse=always data volume undone");
-                shell(member, &format!("cd undone/data; wal_dir={wal_dir}; {}", commands_in("swap", "proxy")));
+                shell(member, &format!("cd undone/data; set -- {wal_dir}; {UNDO_TAKEOVER}"));
                 let list = "find . ! -path ./data/member/wal | sort";
                 shell(member, &format!("test \"$(cd undone; {list})\" = \"$(cd pristine; {list})\""));
             }

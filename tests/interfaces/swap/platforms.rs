@@ -8,7 +8,7 @@ use raftkv::disk::LOG_FENCE;
 
 use super::Member;
 use super::layout::{FLATTEN, keys, stopped_etcd, wait_for_newest_level};
-use super::programs::{as_etcd, commands_in, lacks_etcd, lacks_strace, put, shell, spawn_with_fault_at};
+use super::programs::{UNDO_TAKEOVER, as_etcd, lacks_etcd, lacks_strace, put, shell, spawn_with_fault_at};
 use crate::common::small_file_system::{self, SmallFileSystem};
 use crate::common::{secluded, skip};
 
@@ -106,7 +106,7 @@ fn a_fence_that_fails_halfway_is_not_reported_as_no_change() {
         let log = member.log();
         assert!(log.contains(said) && log.contains("undo the takeover") && !log.contains("unchanged"), "{log}");
     }
-    shell(&member, &format!("cd data; {}", commands_in("swap", "proxy")));
+    shell(&member, &format!("cd data; {UNDO_TAKEOVER}"));
     as_etcd(&mut member).start();
     assert_eq!(keys(&member), ["old"]);
 }

@@ -64,6 +64,9 @@ pub fn commands_in(page: &str, word: &str) -> &'static str {
     blocks.find(|block| block.contains(word)).unwrap()
 }
 
+/// The manual's script that undoes an interrupted takeover. Its argument is the directory of `--wal-dir`.
+pub const UNDO_TAKEOVER: &str = include_str!("../../../src/manual/examples/undo-takeover.sh");
+
 /// Also tries raftkv 0.3.1, if the variable `RAFTKV_0_3_1` names it.
 pub fn assert_earlier_programs_fail(member: &mut Member) {
     let log = as_etcd(member).refusal();

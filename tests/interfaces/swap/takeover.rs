@@ -7,8 +7,8 @@ use std::process::Command;
 
 use super::layout::wait_for_newest_level;
 use super::programs::{
-    as_etcd, as_raftkv, assert_earlier_programs_fail, commands_in, content, lacks_etcd, lacks_strace, put, run, shell,
-    spawn_until_call, spawn_with_fault_at, start_etcd, start_raftkv, stop_all,
+    UNDO_TAKEOVER, as_etcd, as_raftkv, assert_earlier_programs_fail, content, lacks_etcd, lacks_strace, put, run,
+    shell, spawn_until_call, spawn_with_fault_at, start_etcd, start_raftkv, stop_all,
 };
 use super::{Member, initial_cluster, members, start_all, tls};
 use crate::common::{RAFTKV, eventually, require};
@@ -333,10 +333,7 @@ fn a_kill_at_any_step_loses_nothing_and_never_lets_etcd_start_beside_a_node() {
         }
         for member in &mut all {
             member.kill();
-            shell(
-                member,
-                &format!("cd data; mv member/raftkv member/takeover.unfinished; {}", commands_in("swap", "proxy")),
-            );
+            shell(member, &format!("cd data; mv member/raftkv member/takeover.unfinished; {UNDO_TAKEOVER}"));
         }
     }
 }

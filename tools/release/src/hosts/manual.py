@@ -1,4 +1,4 @@
-"""Reads the shell blocks of the manual, and compares outputs with those that it shows."""
+"""Reads the shell blocks and the example files of the manual, and compares outputs with those that it shows."""
 
 import re
 import textwrap
@@ -52,6 +52,26 @@ def blocks_of(page: str) -> list[Code]:
         elif part["language"] in SHELL_LANGUAGES:
             blocks.append(Code(page, heading, textwrap.dedent(part["code"])))
     return blocks
+
+
+def example(name: str) -> str:
+    """Returns the file that `raftkv manual NAME` prints."""
+    return (REPOSITORY / "src" / "manual" / "examples" / name).read_text()
+
+
+def code_of(name: str, replacements: dict[str, str] | None = None) -> str:
+    """Returns an example without its opening comment, which may quote the code. Each replacement must match."""
+    code = re.sub(r"\A(#.*\n)+", "", example(name))
+    for old, new in (replacements or {}).items():
+        if old not in code:
+            raise Failure(f"{name} no longer contains {old!r}")
+        code = code.replace(old, new)
+    return code
+
+
+def script_of(name: str, replacements: dict[str, str] | None = None) -> str:
+    """Returns a command that runs an example script, after the changes that a reader makes in it."""
+    return f"sh <<'END'\n{code_of(name, replacements)}END\n"
 
 
 def yaml_in(page: str, phrase: str) -> str:

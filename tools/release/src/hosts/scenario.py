@@ -28,7 +28,6 @@ NEEDS_NO_HOST = "the commands need no package, and the tests in Rust cover them"
 EXEMPT: dict[Block, str] = {
     Block("on-call", "Find the next step"): NEEDS_NO_HOST,
     Block("on-call", "Force a new cluster from a survivor"): NEEDS_NO_HOST,
-    Block("swap", "Undo an unfinished takeover"): "tests/interfaces/swap runs this block",
     Block("etcd-operations", "Quota and compaction"): NEEDS_NO_HOST,
     Block("etcd-operations", "k0s"): "tests/interfaces/swap runs this block",
     Block("swap", "Snapshots of etcd"): NEEDS_NO_HOST,

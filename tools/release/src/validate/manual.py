@@ -31,7 +31,7 @@ def run_section(namespace: Namespace, heading: str) -> Path:
 
 def restore(servers: Servers) -> None:
     namespace = Namespace(servers, "restore")
-    namespace.validate(in_section("Restore a backup", "```yaml\n(.*?)```"))
+    namespace.validate((REPOSITORY / "src" / "manual" / "examples" / "restore-pod.yaml").read_text())
 
 
 def encryption(servers: Servers) -> None:

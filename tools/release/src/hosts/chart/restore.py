@@ -2,9 +2,9 @@
 
 import re
 
-from .. import REPOSITORY, Failure
+from .. import Failure
 from ..lab import Lab
-from ..manual import Block
+from ..manual import Block, code_of, example
 from . import Object
 from .expectations import RAFTKV, expect_voters, lines_with
 from .pods import CLAIMS, Pod
@@ -13,15 +13,15 @@ from .rendering import objects_of
 
 BACKUPS = Block("helm", "Backups")
 RESTORE = Block("helm", "Restore a backup")
-RESTORE_OBJECTS = r"```yaml\n(.*?)```"
+TEMPLATE = "restore-pod.yaml"
 RESTORE_COMMAND = r"(\[raftkv, restore, .*?\])"
 RECOVER_COMMAND = r"(\[raftkv, recover, .*?\])"
 
 
-def in_page(pattern: str) -> str:
-    found = re.search(pattern, (REPOSITORY / "src" / "manual" / "helm.md").read_text(), re.DOTALL)
+def in_template(pattern: str) -> str:
+    found = re.search(pattern, example(TEMPLATE), re.DOTALL)
     if found is None:
-        raise Failure(f"helm.md no longer matches {pattern!r}")
+        raise Failure(f"{TEMPLATE} no longer matches {pattern!r}")
     return found[1]
 
 
@@ -36,8 +36,8 @@ def run_restore_pod(release: Release, manifest: str) -> None:
 def recover_from_pod_1(release: Release) -> None:
     release.stop_all()
     release.host.run(f"rm -r {CLAIMS}/data-raftkv-[02]")
-    manifest = in_page(RESTORE_OBJECTS).replace("data-raftkv-0", "data-raftkv-1")
-    run_restore_pod(release, manifest.replace(in_page(RESTORE_COMMAND), in_page(RECOVER_COMMAND)))
+    manifest = code_of(TEMPLATE, {"data-raftkv-0": "data-raftkv-1"})
+    run_restore_pod(release, manifest.replace(in_template(RESTORE_COMMAND), in_template(RECOVER_COMMAND)))
     release.install({})
     release.members[1].await_probes()
     additions = lines_with("member add", RESTORE.find().text)
@@ -59,7 +59,7 @@ def restore(lab: Lab, release: Release, values: Object) -> None:
 
     host.run(f"rm -r {CLAIMS}/data-raftkv-*")
     newest = host.run(f"ls {CLAIMS}/raftkv-backup | grep 'backup$' | tail -n 1")
-    run_restore_pod(release, in_page(RESTORE_OBJECTS).replace("FILE", newest))
+    run_restore_pod(release, code_of(TEMPLATE, {"FILE": newest}))
     release.install(values)
     release.members[0].await_probes()
     host.run(lines_with("member add", lab.read(RESTORE)))

@@ -2,7 +2,7 @@
 
 from ..debian_etcd import EtcdCluster
 from ..lab import Lab
-from ..manual import yaml_in
+from ..manual import example
 from ..scenario import scenario
 from .swap import ETCD_PATH, RAFTKV_PATH
 
@@ -17,7 +17,7 @@ def swap_ansible(lab: Lab) -> None:
     cluster.start()
     one, _, three = cluster.members
     (lab.shared / "inventory").write_text("[etcd]\none\ntwo\nthree\n")
-    (lab.shared / "play.yaml").write_text(yaml_in("swap", "any_errors_fatal"))
+    (lab.shared / "play.yaml").write_text(example("migrate-etcd.yaml"))
     one.run("apt install /opt/debian/ansible-core/*.deb")
 
     three.run("apt purge raftkv")

@@ -3,7 +3,7 @@
 from ..debian_etcd import INSTALL_ETCD, EtcdCluster
 from ..host import Host
 from ..lab import Lab
-from ..manual import Block, split_after
+from ..manual import Block, script_of, split_after
 from ..scenario import scenario
 
 MIGRATION = "Migration: move from etcd to raftkv"
@@ -11,13 +11,13 @@ REHEARSE = Block("swap", MIGRATION, "--rehearse")
 DIVERT = Block("swap", MIGRATION, "dpkg-divert")
 HEALTH = Block("swap", MIGRATION, "endpoint health")
 DROP_IN = Block("swap", "In the place of Debian's etcd")
-COPY_SETTINGS = Block("etcd-operations", "Move to raftkv's own service", "ETCD_WAL_DIR")
-MOVE = Block("etcd-operations", "Move to raftkv's own service", "systemctl mask")
+COPY_SETTINGS = Block("etcd-operations", "Move to raftkv's own service", "copy-etcd-settings.sh")
 PURGE = Block("etcd-operations", "Move to raftkv's own service", "apt purge")
 ROLLBACK = Block("swap", "Rollback: go back to etcd", "snapshot restore")
 ROLLBACK_LOG = Block("swap", "Replace the log in a separate directory")
 UNDO_MOVE = Block("etcd-operations", "Rollback after a move")
 
+MOVE = "move-member.sh"
 ETCD_PATH = "/usr/bin/etcd"
 RAFTKV_PATH = "/usr/bin/raftkv"
 PURGE_WARNING = "apt purge etcd-server"
@@ -35,7 +35,7 @@ install -d -o etcd -g etcd -m 700 /var/volume
 echo '/var/volume /var/lib/etcd none bind' >>/etc/fstab
 mount /var/lib/etcd
 """
-# The changes that the page's table names for a volume.
+# The changes that the script's comment names for a volume.
 WITH_VOLUME = {
     "if findmnt": "# if findmnt",
     MOVE_FOLDER: f"""
@@ -66,7 +66,7 @@ END
 printf '[Service]\\nEnvironment=DAEMON_ARGS=--config-file=/etc/etcd/etcd.yaml\\n' | systemctl edit --stdin etcd
 systemctl start etcd
 """
-# The steps that the page's table names for such a member.
+# The steps that the script's comment names for such a member.
 PREPARE_CUSTOM_MOVE = """
 printf '[Service]\\nReadWritePaths=/var/lib/etcd-data\\n' | systemctl edit --stdin raftkv-etcd
 usermod --append --groups keys raftkv
@@ -120,7 +120,7 @@ def swap_divert(lab: Lab) -> None:
     restore_on_all(cluster, restore + lab.read(ROLLBACK_LOG, {"/mnt/etcd-wal": "/mnt/etcd-wal/log"}) + start)
 
 
-@scenario(DROP_IN, DIVERT, HEALTH, COPY_SETTINGS, MOVE, PURGE, UNDO_MOVE, ROLLBACK)
+@scenario(DROP_IN, DIVERT, HEALTH, COPY_SETTINGS, PURGE, UNDO_MOVE, ROLLBACK)
 def swap_move(lab: Lab) -> None:
     """the move to raftkv-etcd.service survives the purge of etcd-server and a reboot, and can be rolled back"""
     cluster = EtcdCluster(lab)
@@ -131,12 +131,12 @@ def swap_move(lab: Lab) -> None:
     cluster.start()
     migrate(lab, cluster, [DROP_IN, DIVERT, DROP_IN])
 
-    one.fails(lab.read(MOVE), prints="cannot access '/etc/raftkv/etcd.env'")
+    one.fails(script_of(MOVE), prints="cannot access '/etc/raftkv/etcd.env'")
     cluster.run_on_all(lab.read(COPY_SETTINGS))
     check_refusals(lab, cluster)
-    move(cluster, one, lab.read(MOVE))
-    move(cluster, two, lab.read(MOVE))
-    move(cluster, three, lab.read(MOVE, WITH_VOLUME))
+    move(cluster, one, script_of(MOVE))
+    move(cluster, two, script_of(MOVE))
+    move(cluster, three, script_of(MOVE, WITH_VOLUME))
     remove_etcd(lab, cluster)
 
     three.run("apt purge raftkv")
@@ -147,9 +147,9 @@ def swap_move(lab: Lab) -> None:
     roll_back_move(lab, cluster)
 
 
-@scenario(DROP_IN, COPY_SETTINGS, MOVE, PURGE)
+@scenario(DROP_IN, COPY_SETTINGS, PURGE)
 def swap_move_custom(lab: Lab) -> None:
-    """the move of a member that needs the further steps of the page's table"""
+    """the move of a member that needs the further steps of the script's comment"""
     (host,) = lab.boot("one")
     host.variables["ETCDCTL_CACERT"] = "/etc/etcd/cert.pem"
     host.run(f"{INSTALL_ETCD} ./raftkv_*.deb")
@@ -162,7 +162,7 @@ def swap_move_custom(lab: Lab) -> None:
     host.run(PREPARE_CUSTOM_MOVE)
     # A wrong data directory must not end as a healthy, empty member.
     host.run("sed -i s#/var/lib/etcd-data#/var/lib/raftkv/wrong# /etc/etcd/etcd.yaml")
-    host.fails(lab.read(MOVE, {"find /etc": "find /var/lib/etcd-data /etc"}), prints="disable --now raftkv-etcd")
+    host.fails(script_of(MOVE, {"find /etc": "find /var/lib/etcd-data /etc"}), prints="disable --now raftkv-etcd")
     host.fails("systemctl is-active raftkv-etcd", prints="inactive")
     host.run("sed -i s#/var/lib/raftkv/wrong#/var/lib/etcd-data# /etc/etcd/etcd.yaml")
     host.run("systemctl enable --now raftkv-etcd")
@@ -197,9 +197,9 @@ def check_refusals(lab: Lab, cluster: EtcdCluster) -> None:
     """The move changes nothing at a member that is not prepared, or while another member is down."""
     one, two, three = cluster.members
     one.fails(lab.read(COPY_SETTINGS), prints="File exists")
-    three.fails(lab.read(MOVE), prints="+ exit 1")
+    three.fails(script_of(MOVE), prints="+ exit 1")
     two.run("systemctl stop etcd")
-    one.fails(f"ETCDCTL_COMMAND_TIMEOUT=3s ETCDCTL_DIAL_TIMEOUT=3s {lab.read(MOVE)}", prints="unhealthy")
+    one.fails(f"ETCDCTL_COMMAND_TIMEOUT=3s ETCDCTL_DIAL_TIMEOUT=3s {script_of(MOVE)}", prints="unhealthy")
     two.run("systemctl start etcd")
     cluster.expect_served_by("etcd", RAFTKV_PATH)
 
@@ -251,7 +251,7 @@ def roll_back_move(lab: Lab, cluster: EtcdCluster) -> None:
     one.run(undo_move)
     two.run(undo_move)
     return_volume = "umount /var/lib/raftkv/etcd; mount --bind /var/volume /var/lib/etcd"
-    three.run(undo_move.replace("mv -T /var/lib/raftkv/etcd /var/lib/etcd", return_volume))
+    three.run(script_of("undo-move.sh", {"mv -T /var/lib/raftkv/etcd /var/lib/etcd": return_volume}))
     restore_on_all(cluster, split_after(lab.read(ROLLBACK), "or remove the drop-in")[1])
     two.reboot()
     cluster.expect_served_by("etcd", ETCD_PATH)

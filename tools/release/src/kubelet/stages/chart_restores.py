@@ -2,10 +2,10 @@
 
 import re
 
-from ...hosts import REPOSITORY, Failure
-from ...hosts.manual import Block
+from ...hosts import Failure
+from ...hosts.manual import Block, code_of, example
 from ..cluster import field, kubectl
-from ..manual import commands_of, yaml_of
+from ..manual import commands_of, fill_in
 from ..members import expect_key, member_pods, raftkv, wait_for_members
 from ..packages import image, run_in_archive
 from ..processes import expect_in, refusal, wait_until
@@ -16,6 +16,7 @@ ENCRYPT = Block("helm", "Encrypt the backups")
 INSTALL_AGAIN = Block("helm", "Restore a backup")
 SEND_FILE = Block("helm", "Restore a file from your machine")
 SAVE_SNAPSHOT = Block("helm", "Move from Bitnami's etcd")
+TEMPLATE = "restore-pod.yaml"
 
 FORWARD_PORT = """
 coproc kubectl port-forward etcd-0 2379 2>&1
@@ -26,21 +27,15 @@ export ETCDCTL_DIAL_TIMEOUT=120s
 
 
 def create_restore_objects(changes: dict[str, str]) -> None:
-    objects = yaml_of("helm", "raftkv-restore")
-    for old, new in changes.items():
-        if old not in objects:
-            raise Failure(f"the objects of a restore no longer contain {old!r}")
-        objects = objects.replace(old, new)
-    kubectl("create --filename=-", objects)
+    kubectl("create --filename=-", fill_in(code_of(TEMPLATE, changes)))
 
 
 def addition_to(place: str) -> str:
-    """Reads the page's table of the parts that the restore of an encrypted backup needs."""
-    page = (REPOSITORY / "src/manual/helm.md").read_text()
-    row = re.search(rf"^\| {place} \| `(.*)` \|$", page, re.MULTILINE)
-    if row is None:
-        raise Failure(f"helm.md no longer names an addition to {place}")
-    return row[1]
+    """Reads the template's comment on the parts that the restore of an encrypted backup needs."""
+    line = re.search(rf"^# - to {place}: `(.*)`$", example(TEMPLATE), re.MULTILINE)
+    if line is None:
+        raise Failure(f"{TEMPLATE} no longer names an addition to {place}")
+    return line[1]
 
 
 def install_on_restored_volume() -> None:
@@ -66,8 +61,8 @@ def encrypted_backup() -> None:
     kubectl("delete pvc data-raftkv-0 data-raftkv-1 data-raftkv-2")
     changes = {
         "/backups/FILE": "/backups/manual.backup",
-        "volumeMounts: [": f"{addition_to('the container')}\n      volumeMounts: [{addition_to('`volumeMounts`')}, ",
-        "  volumes:\n": f"  volumes:\n    - {addition_to('`volumes`')}\n",
+        "volumeMounts: [": f"{addition_to('the container')}\n      volumeMounts: [{addition_to('volumeMounts')}, ",
+        "  volumes:\n": f"  volumes:\n    - {addition_to('volumes')}\n",
     }
     create_restore_objects(changes)
     wait_until("the restore completes", lambda: field("pod/raftkv-restore", ".status.phase"), "Succeeded")
