@@ -19,14 +19,14 @@ metric `raftkv_problems`. These problems are not in a node's own list:
 - Only `status --check` finds `unreachable`, `no_leader`, `lagging`, `no_member`, `mixed_clusters` and `unchecked`. In the metrics,
   `raftkv_has_leader` shows a missing leader.
 
-These problems have the severity `critical`:
+The field `next_step` and the live page say what to do about each problem. These problems have the severity `critical`:
 
-| code | meaning | next step |
-|---|---|---|
+| code | meaning |
+|---|---|
 ";
 
 const WARNINGS: &str = "
-All other problems have the severity `warning`. Their field `next_step` and the live page say what to do.
+All other problems have the severity `warning`:
 
 | code | meaning |
 |---|---|
@@ -75,12 +75,13 @@ fn effect_rows() -> String {
 #[test]
 fn the_list_of_problems_matches_the_code() {
     let [mut critical, mut warnings, mut notices] = [PROBLEMS, WARNINGS, NOTICES].map(String::from);
-    for KindRow { code, severity, meaning, next_step, .. } in ProblemKind::ALL.iter().map(|kind| kind.row()) {
-        match severity {
-            Severity::Critical => critical += &format!("| `{code}` | {meaning} | {next_step} |\n"),
-            Severity::Warning => warnings += &format!("| `{code}` | {meaning} |\n"),
-            Severity::Notice => notices += &format!("| `{code}` | {meaning} |\n"),
-        }
+    for KindRow { code, severity, meaning, .. } in ProblemKind::ALL.iter().map(|kind| kind.row()) {
+        let table = match severity {
+            Severity::Critical => &mut critical,
+            Severity::Warning => &mut warnings,
+            Severity::Notice => &mut notices,
+        };
+        *table += &format!("| `{code}` | {meaning} |\n");
     }
     let page = std::fs::read_to_string(PAGE).unwrap();
     let (written_by_hand, _) = page.split_once("\n### Problems\n").unwrap();
