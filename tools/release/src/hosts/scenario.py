@@ -26,7 +26,6 @@ COVERED_PAGES = ("production", "on-call", "swap", "etcd-operations", "containers
 NEEDS_NO_HOST = "the commands need no package, and the tests in Rust cover them"
 # The blocks that no scenario runs, each with the reason.
 EXEMPT: dict[Block, str] = {
-    Block("on-call", "Find the next step"): NEEDS_NO_HOST,
     Block("on-call", "Force a new cluster from a survivor"): NEEDS_NO_HOST,
     Block("etcd-operations", "Quota and compaction"): NEEDS_NO_HOST,
     Block("etcd-operations", "k0s"): "tests/interfaces/swap runs this block",

@@ -10,7 +10,6 @@ FIRST_LOOK = Block("on-call", "Log in and take a first look", "export")
 LOOK_ON_NODE = Block("on-call", "Log in and take a first look", "journalctl")
 NEW_DIRECTORY = Block("on-call", "Give a node a new data directory")
 ANNOUNCE = Block("on-call", "With a new id", "member replace")
-LIST_MEMBERS = Block("on-call", "With a new id", "member list")
 UPDATE_ADDRESSES = Block("on-call", "With a new id", "sed")
 COMPARE_BACKUP = Block("on-call", "Recover from a lost quorum", "raftkv verify")
 RECOVER = Block("on-call", "Recover from a lost quorum", "raftkv recover")
@@ -21,7 +20,6 @@ START_RESTORED = Block("on-call", "Restore the backup", "scp")
 HISTORY = Block("on-call", "Revert keys after a mistake", "raftkv history")
 REVERT = Block("on-call", "Revert keys after a mistake", "4711\n")
 REVERT_FROM_BACKUP = Block("on-call", "Revert keys after a mistake", "--from-backup")
-UNDELETE = Block("on-call", "Bring back only the deleted keys")
 RENEW = Block("on-call", "Renew the certificates")
 REVOKE = Block("on-call", "Revoke a certificate")
 ROTATE_KEY = Block("on-call", "Rotate the backup's key")
@@ -34,7 +32,7 @@ LOGINS = Block("on-call", "Set up the logins")
 BROWSER = Block("on-call", "Your browser")
 
 LOGIN_BLOCKS = (LOGINS, FIRST_LOOK, LOOK_ON_NODE, BROWSER)
-REVERT_BLOCKS = (HISTORY, REVERT, REVERT_FROM_BACKUP, UNDELETE)
+REVERT_BLOCKS = (HISTORY, REVERT, REVERT_FROM_BACKUP)
 
 START = "systemctl enable --now raftkv"
 EXPORT_BACKUP = "raftkv export --from /var/backups/raftkv --key-file /etc/raftkv/backup.key"
@@ -121,7 +119,7 @@ def revert_keys(lab: Lab, admin: Host) -> None:
 
     revision = delete_by_mistake(lab, admin)
     admin.eventually("raftkv put shop/later kept")
-    admin.eventually(lab.read(UNDELETE, {"4711": f"{revision} --yes"}))
+    admin.eventually(lab.read(REVERT, {"4711": f"{revision} --only-deleted --yes"}))
     admin.eventually("raftkv get shop/canary", prints="alive")
     admin.eventually("raftkv get shop/later", prints="kept")
 
@@ -163,7 +161,7 @@ def rotate_key(lab: Lab, admin: Host) -> None:
     admin.fails("raftkv verify /var/backups/raftkv --key-file /etc/raftkv/backup-*.key", prints="decrypted")
 
 
-@scenario(NEW_DIRECTORY, COPY_FILES, INSTALL, ANNOUNCE, LIST_MEMBERS, UPDATE_ADDRESSES, REVOKE, DEPLOY_CERTIFICATES)
+@scenario(NEW_DIRECTORY, COPY_FILES, INSTALL, ANNOUNCE, UPDATE_ADDRESSES, REVOKE, DEPLOY_CERTIFICATES)
 def on_call_replace(lab: Lab) -> None:
     """a damaged directory, and a dead machine: with its old id, at a new address, and with a new id at its address"""
     (_, two, three), admin = deploy(lab)
@@ -197,9 +195,6 @@ def on_call_replace(lab: Lab) -> None:
     changes = {"id=2 host=10.0.0.2": "id=5 host=10.0.0.4"}
     prepare_machine(lab, admin, "four", changes, {'"2=10.0.0.2:': '"5=10.0.0.4:'}).run(START)
     check_healthy(admin, 1, 3, 5)
-    # The table on the page shows node 1 as the leader.
-    admin.eventually("raftkv transfer 1")
-    admin.replay(lab.read(LIST_MEMBERS))
 
 
 def revoke(lab: Lab, admin: Host, name: str, running_nodes: str) -> None:
