@@ -144,6 +144,7 @@ export interface Report {
 }
 
 export interface LoadSample {
+  /** The sample covers the `duration_ms` before this time. */
   at_ms: number;
   duration_ms: number;
   reads: number;
@@ -156,7 +157,10 @@ export interface LoadSample {
   write_latency_us: [number, number][];
 }
 
-/** `/v1/load` */
+/**
+ * `/v1/load`. Send the `cursor` as the parameter `after` to get only newer samples. A response has at most 120 samples, and sets
+ * `more` if newer ones exist. `missing` says why a member has no samples to give.
+ */
 export interface Load {
   samples: LoadSample[];
   cursor: number;
@@ -164,7 +168,7 @@ export interface Load {
   missing: "older_version" | "no_live_page" | null;
 }
 
-/** `/v1/activity` */
+/** `/v1/activity`. Send the `cursor` as the parameter `after` to get only newer samples. */
 export interface Activity {
   id: number;
   now_ms: number;
@@ -198,7 +202,11 @@ export interface FolderEntry {
   keys: number;
 }
 
-/** `/v1/folder` */
+/**
+ * `/v1/folder` returns 100 entries, or up to 200 with `limit`. Two pages may show different revisions. The parameter `previews` adds
+ * a `preview` with the value's first KiB, for the first 20 values of at most 32 KiB. With `key=k` in place of the other parameters,
+ * the route describes that one key.
+ */
 export interface Listing {
   entries: (KeyEntry | FolderEntry)[];
   next: string | null;
