@@ -29,6 +29,27 @@ Examples:
   raftkv slow
   raftkv slow --json | jq -r '.nodes[].requests[]?.cause' | sort | uniq -c
 
+Columns of the largest clients:
+  CLIENT         one user at one IP address. Several programs with the same user and address count as one client
+  PROTOCOL       the protocol of most of the client's work: lines, redis, http, grpc or frames
+                 The command line and the Rust library use frames. The live page shows as page
+  USUAL REQUEST  the request that caused most of that work. For gRPC, it is etcd's method
+                 Otherwise it is raftkv's operation, so Redis's SET shows as put
+  COST           the bytes of the client's requests, answers and watch events
+                 Scans, scripts and TLS handshakes move few bytes, so the node converts their CPU time into bytes
+  SHARE          the client's part of the cost of all clients of that node
+  NODE           the node to which the client is connected
+
+Stages of a slow or traced request, beside those that raftkv help status explains:
+  admission wait    the request waits for its turn, because the node is overloaded
+  held              the node can't yet append or forward the request, for example during an election
+  forward           a follower has forwarded the request, and waits for the leader's response
+  append to commit  the leader waits until a quorum has the write on disk; includes fsync
+  consensus         the consensus thread has the request. In the slow log, it includes append to commit and fsync
+                    A read waits here until the node is sure that its data are current
+  read by lease     the leader answers a read from its memory, under its leader lease
+  unread            the response waits because the client's socket is full
+
 Exit status: 0 all nodes have answered, 1 a node has refused, 3 a node can't be reached.")]
 pub struct SlowArgs {
     #[command(flatten)]
