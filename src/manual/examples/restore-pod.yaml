@@ -17,6 +17,10 @@
 # For a recovery from a surviving volume, create only the pod:
 # - Use the surviving claim for the volume data, and remove the volume backups if you have no backups.
 # - Replace the command with `[raftkv, recover, --new-cluster, --yes, --data-dir, /var/lib/raftkv/data]`.
+#
+# Without authentication, the other members can add themselves after the restore, so that you need no `member add`. For that, run
+# `kubectl create configmap raftkv-join --from-literal=join=raftkv:5001` before you install the chart. Delete this ConfigMap once
+# all members are voters. If it stays, the members of a later, new installation wait to join a cluster that does not exist.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata: { name: data-raftkv-0 }

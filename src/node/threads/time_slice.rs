@@ -5,7 +5,8 @@
 //! core, so the request needs no privilege. Older kernels accept the request and ignore it.
 //!
 //! A seccomp filter may answer the request by killing the process, as systemd's `SystemCallFilter=~@resources` does. So under a
-//! filter, a child process tries the request first.
+//! filter, a child process tries the request first. The filter must allow `clone` and `wait4` for that. The kernel's audit log may
+//! report the killed child, which is harmless.
 //!
 //! At a high rate of writes, the threads return to the default slice: see `write_rate`.
 

@@ -2,6 +2,21 @@
 //!
 //! webpki still builds and verifies each chain. [`Purpose`] configures its check of the extended key usage. [`Constraints`] only
 //! refuses chains that webpki has accepted: webpki ignores the key usage, and nearly all extensions of a trusted authority.
+//!
+//! webpki also refuses some certificates that etcd accepts. The message gives the remedy for X.509 version 1, for `CA:TRUE` in a
+//! client's or a member's certificate, and for a critical policy extension. These cases are rarer:
+//!
+//! | refused certificate | remedy |
+//! |---|---|
+//! | The certificate or one of its CAs has an RSA key below 2,048 bits. | Use a longer key. |
+//! | One of its CAs has `requireExplicitPolicy`. | Issue the CA without that constraint. |
+//! | It has an email address, a URI or a wildcard, and its CA constrains that kind of name. | Remove the name or the constraint. |
+//! | Its chain has more than six intermediate CAs. | Shorten the chain. |
+//! | It has the field `issuerUniqueID` or `subjectUniqueID`. | Issue it without these fields. |
+//! | In a member's host name, the last part is a number, or a part ends in `-`. | Give the member another host name. |
+//! | It has a DNS name that ends in a dot. | Issue it without the final dot. |
+//!
+//! Unlike etcd, raftkv admits a trusted certificate with a malformed URI or email address, because it never uses these names.
 
 use rustls::{CertificateError as Fault, OtherError};
 use webpki::{ExtendedKeyUsageValidator, KeyPurposeIdIter, KeyUsage};

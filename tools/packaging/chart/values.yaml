@@ -21,7 +21,7 @@ clientResources: {}
 # Each member's volume. A later change of the size needs the steps in the manual.
 storage:
   size: 8Gi
-  # Empty: the default class.
+  # Empty: the default class. Kubernetes refuses a later change.
   className: ""
 # A deleted pod keeps running for at most this long while the cluster needs its member.
 terminationGracePeriodSeconds: 86400
@@ -68,6 +68,7 @@ tls:
 
 # With either value, the members admit no client without a login, and add the user root if it is missing. Both need TLS.
 auth:
+  # Helm stores this value with the release, so prefer the Secret.
   rootPassword: ""
   # A Secret with the key "password".
   rootPasswordSecret: ""
@@ -97,6 +98,8 @@ priorityClassName: ""
 nodeSelector: {}
 tolerations: []
 # Each field replaces the chart's default, and "" removes that default. The pods run as user, group and fsGroup 5001 by default.
+# If your platform assigns the user, set runAsUser, runAsGroup and fsGroup to "".
+# If you change the user later, change fsGroup too, or the new user can't read the volumes.
 podSecurityContext: {}
 # The same for the containers. They have a read-only root file system and no capabilities by default.
 securityContext: {}
@@ -104,7 +107,7 @@ securityContext: {}
 # The members prefer different Kubernetes nodes and zones, unless you set podAntiAffinity. The other pods get only nodeAffinity.
 affinity: {}
 # For the members, such as { topologyKey: topology.kubernetes.io/zone, maxSkew: 1, whenUnsatisfiable: DoNotSchedule }.
-# The default labelSelector selects the members.
+# The default labelSelector selects the members. Set this before you install, because a zonal volume ties its pod to one zone.
 topologySpreadConstraints: []
 
 # The name of the StatefulSet and the Service. Empty: RELEASE-raftkv, or RELEASE if that contains "raftkv".

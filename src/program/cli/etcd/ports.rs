@@ -1,4 +1,14 @@
 //! The URLs on which the node listens. The peer URLs become the node's own port, and all others become listeners of the HTTP port.
+//!
+//! A listener checks the `Host` of a request by the first row that fits:
+//!
+//! | case | accepted `Host` |
+//! |---|---|
+//! | The URL requires a client certificate, or `--host-whitelist` is `*`. | any |
+//! | `--host-whitelist` lists hosts, and the URL has no TLS. | the listed hosts, and the hosts in the node's URLs; others get status 421 |
+//! | The URL is a Unix domain socket. | any |
+//! | The request is for etcd's API, and has no `Origin`. | any, because etcd's clients often use names that the node can't know |
+//! | The request is for the live page or `/v1/`, or has an `Origin`. | a name of the node, or a host in one of its URLs |
 
 use std::collections::BTreeMap;
 use std::path::Path;

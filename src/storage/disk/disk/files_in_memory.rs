@@ -2,6 +2,7 @@
 //!
 //! The kernel charges these files to the node's control group, and can't drop them. It kills the node long before the file system is
 //! full. So [`LimitedDisk`] behaves like a disk of the size for which the node has memory, and the rules for a full disk apply.
+//! The node does not count an audit log, nor an overlay file system whose upper layer is a tmpfs.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
