@@ -26,10 +26,9 @@ The field `next_step` and the live page say what to do about each problem. These
 ";
 
 const WARNINGS: &str = "
-All other problems have the severity `warning`:
+All other problems have the severity `warning`. Each one explains itself in its message, and
+[the source](../core/health/kinds.rs) defines their codes:
 
-| code | meaning |
-|---|---|
 ";
 
 const EFFECTS: &str = "
@@ -74,15 +73,16 @@ fn effect_rows() -> String {
 
 #[test]
 fn the_list_of_problems_matches_the_code() {
-    let [mut critical, mut warnings, mut notices] = [PROBLEMS, WARNINGS, NOTICES].map(String::from);
+    let [mut critical, mut notices] = [PROBLEMS, NOTICES].map(String::from);
+    let mut warning_codes = Vec::new();
     for KindRow { code, severity, meaning, .. } in ProblemKind::ALL.iter().map(|kind| kind.row()) {
-        let table = match severity {
-            Severity::Critical => &mut critical,
-            Severity::Warning => &mut warnings,
-            Severity::Notice => &mut notices,
-        };
-        *table += &format!("| `{code}` | {meaning} |\n");
+        match severity {
+            Severity::Critical => critical += &format!("| `{code}` | {meaning} |\n"),
+            Severity::Warning => warning_codes.push(format!("`{code}`")),
+            Severity::Notice => notices += &format!("| `{code}` | {meaning} |\n"),
+        }
     }
+    let warnings = format!("{WARNINGS}{}.\n", warning_codes.join(", "));
     let page = std::fs::read_to_string(PAGE).unwrap();
     let (written_by_hand, _) = page.split_once("\n### Problems\n").unwrap();
     assert_checked_in(
