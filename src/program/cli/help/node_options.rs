@@ -2,8 +2,8 @@
 
 use clap::{Arg, Command};
 
-/// `-h` shows only this group.
-const MAIN_GROUP: &str = "Main options";
+/// `-h` and the short reference show only this group.
+pub const MAIN_GROUP: &str = "Main options";
 
 /// The heading of each group, and its options. clap orders the groups by the definition of their first option.
 const GROUPS: [(&str, &str); 11] = [

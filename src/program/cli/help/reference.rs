@@ -2,7 +2,7 @@
 //!
 //! | form | content | readers |
 //! |---|---|---|
-//! | short | the common options, the node's options, and one line for each command | the manual's page `reference` |
+//! | short | the common options, the node's main options, and one line for each command | the manual's page `reference` |
 //! | full | all options and examples | the site; searches and links of `raftkv manual` |
 //!
 //! Each heading of the short form is also in the full form, so one link serves both.
@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use clap::{Arg, Command, CommandFactory};
 
 use super::groups::{GROUPS, summary};
+use super::node_options::MAIN_GROUP;
 use super::notes::{self, Block};
 use super::{all_commands, asks_cluster};
 use crate::Arguments;
@@ -32,9 +33,9 @@ This page lists every command with its options and examples. [`raftkv node`](#ra
 ";
 
 const SHORT_INTRODUCTION: &str = "
-This page lists every command, the options that most commands share, and the [options of a node](#raftkv-node).
+This page lists every command, the options that most commands share, and the [main options of a node](#raftkv-node).
 `raftkv help COMMAND` prints all options and examples of one command. `raftkv manual OPTION` explains any option, such as
-`--if-absent`.
+`--if-absent`. The [full reference](../../tools/src/site/reference.md) has them all on one page.
 ";
 
 const OTHER_PAGES: &str = "
@@ -157,14 +158,16 @@ fn heading_and_summary(command: &Command) -> String {
 fn short_section(command: &Command) -> String {
     let mut text = heading_and_summary(command);
     if command.get_name() == "node" {
-        text += &list(&entries(command));
+        let mut options = entries(command);
+        options.retain(|entry| entry.group.as_deref() == Some(MAIN_GROUP));
+        text += &list(&options);
+        text += "\n`raftkv help node` explains the further options.\n";
     }
     if command.has_subcommands() {
-        text += "\n";
-        for inner in all_commands(command).into_iter().filter(|inner| !inner.has_subcommands()) {
-            let name = full_name(inner).trim_start_matches("raftkv ");
-            text += &format!("- `{name}`: {}.\n", markdown(&summary(inner)));
-        }
+        let leaves = all_commands(command).into_iter().filter(|inner| !inner.has_subcommands());
+        let prefix = format!("{} ", full_name(command));
+        let names = Vec::from_iter(leaves.map(|inner| full_name(inner).trim_start_matches(prefix.as_str())));
+        text += &format!("\nSubcommands: `{}`.\n", names.join("`, `"));
     }
     text
 }
