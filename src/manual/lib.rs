@@ -91,6 +91,8 @@ pub const EXAMPLES: &[(&str, &str)] = &[
     ("tickets.go", include_str!("examples/tickets.go")),
     ("service.py", include_str!("examples/service.py")),
     ("service.mjs", include_str!("examples/service.mjs")),
+    ("nginx.conf", include_str!("examples/nginx.conf")),
+    ("haproxy.cfg", include_str!("examples/haproxy.cfg")),
     ("copy-redis.sh", include_str!("examples/copy-redis.sh")),
     ("migrate-etcd.yaml", include_str!("examples/migrate-etcd.yaml")),
     ("undo-takeover.sh", include_str!("examples/undo-takeover.sh")),
