@@ -1,6 +1,7 @@
 //! Makes the data directories in `tests/golden`; `tests/cluster/formats.rs` describes their form.
 
-use std::fs;
+use std::fs::{self, File};
+use std::os::unix::fs::{FileExt, symlink};
 use std::path::Path;
 
 pub fn from_hex(digits: &str) -> Vec<u8> {
@@ -8,20 +9,36 @@ pub fn from_hex(digits: &str) -> Vec<u8> {
     (0..digits.len()).step_by(2).map(pair).collect()
 }
 
-/// Makes the files of a `directory.txt` in `target`.
+/// The text of a file in `tests/golden`.
+pub fn read(name: &str) -> String {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name);
+    fs::read_to_string(path).unwrap_or_else(|error| panic!("tests/golden/{name}: {error}"))
+}
+
+/// Makes the files of a `directory.txt` in `target`. The files are sparse, because etcd's log has 64 MB of zeros.
 pub fn expand(text: &str, target: &Path) {
-    for part in text.split("file ").skip(1) {
-        let (head, rows) = part.split_once('\n').expect("a line for each file");
-        let (name, bytes) = head.split_once(' ').expect("a name and a length");
-        let mut content = vec![0; bytes.parse().expect("a length")];
-        for row in rows.lines() {
-            let (offset, bytes) = row.split_once(' ').expect("an offset and bytes");
-            let (offset, bytes) = (usize::from_str_radix(offset, 16).expect("an offset"), from_hex(bytes));
-            content[offset..offset + bytes.len()].copy_from_slice(&bytes);
-        }
+    let with_parent = |name: &str| {
         let path = target.join(name);
         fs::create_dir_all(path.parent().expect("it is in the directory")).expect("the folder is made");
-        fs::write(path, content).expect("the file is written");
+        path
+    };
+    let mut current_file = None;
+    for line in text.lines() {
+        match Vec::from_iter(line.split(' '))[..] {
+            ["folder", name] => fs::create_dir_all(target.join(name)).expect("the folder is made"),
+            ["link", name, destination] => symlink(destination, with_parent(name)).expect("the link is made"),
+            ["file", name, bytes] => {
+                let file = File::create(with_parent(name)).expect("the file is made");
+                file.set_len(bytes.parse().expect("a length")).expect("the file grows");
+                current_file = Some(file);
+            }
+            [offset, digits] => {
+                let file = current_file.as_ref().expect("a file's line precedes its bytes");
+                let offset = u64::from_str_radix(offset, 16).expect("an offset");
+                file.write_all_at(&from_hex(digits), offset).expect("the file is written");
+            }
+            _ => panic!("no golden file has a line like {line:?}"),
+        }
     }
 }
 
