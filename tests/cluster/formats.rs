@@ -10,7 +10,7 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `directory.txt`, or one for each node | the files. After a line `file NAME BYTES`, each line has an offset and the bytes there, both in hexadecimal. All other bytes are zero |
+//! | `directory.txt`, or one for each node | the files. After a line `file NAME BYTES`, each line has an offset and the bytes there, both in hexadecimal. All other bytes are zero. A line `folder NAME` is an empty folder, and `link NAME DESTINATION` is a symbolic link |
 //! | `backup-N.txt` | a backup of version N, in the same form |
 //! | `contents.jsonl` | each key, and what `raftkv get --json` of that version answered for it |
 //! | `questions.txt`, `answers.jsonl` | commands that change nothing, and what `raftkv client --json` of that version answered |
@@ -101,7 +101,7 @@ fn bytes_of(value: &Value) -> Bytes {
     }
 }
 
-fn check_contents(cluster: &Processes, contents: &str) {
+pub fn check_contents(cluster: &Processes, contents: &str) {
     let mut client = cluster.client();
     let lines = contents.lines().map(|line| serde_json::from_str::<Value>(line).expect("each line is an object"));
     let expected: Vec<(Bytes, Value)> = lines.map(|line| (bytes_of(&line["key"]), line)).collect();
@@ -396,7 +396,7 @@ fn directories_of_format_9_open_with_their_users_their_quotas_and_the_owners_of_
 }
 
 /// Sends a login and commands in Redis's protocol. Returns the last line of their answers.
-fn ask_redis(cluster: &Processes, user: &str, password: &str, commands: &[&[&str]]) -> String {
+pub fn ask_redis(cluster: &Processes, user: &str, password: &str, commands: &[&[&str]]) -> String {
     let mut stream = connect(&cluster.address(1));
     let login: &[&str] = &["AUTH", user, password];
     for words in [login].iter().chain(commands).chain([&&["QUIT"][..]]) {

@@ -22,6 +22,7 @@ mod one_put;
 mod overload;
 mod peer_suffix;
 mod rejoin;
+mod released_data;
 mod templates;
 #[cfg(target_os = "linux")]
 mod time_slices;
