@@ -16,6 +16,7 @@ mod ports;
 mod programs;
 mod quota;
 mod rehearsal;
+mod released_data;
 mod restores;
 mod takeover;
 mod tls;
