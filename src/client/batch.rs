@@ -19,12 +19,10 @@ impl Client {
     /// Applies all `operations` in this order, each at its own revision. Returns one answer for each operation.
     ///
     /// An error holds for the whole list. [`Error::applied`] tells whether the operations may have taken effect. A list
-    /// has at most [`WRITES_MAX`] operations and [`WRITES_BYTES_MAX`] bytes. Nodes of older versions refuse lists with
-    /// [`ErrorCode::BadFrame`].
+    /// has at most [`WRITES_MAX`] operations and [`WRITES_BYTES_MAX`] bytes.
     ///
     /// [`WRITES_MAX`]: raftkv_base::limits::WRITES_MAX
     /// [`WRITES_BYTES_MAX`]: raftkv_base::limits::WRITES_BYTES_MAX
-    /// [`ErrorCode::BadFrame`]: raftkv_api::ErrorCode::BadFrame
     pub fn write_all(&mut self, operations: &[Operation]) -> Result<Vec<Outcome>, Error> {
         let request = Request::Writes(operations.to_vec());
         match self.call(&request)? {

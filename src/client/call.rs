@@ -248,8 +248,8 @@ fn other_node_may_accept(request: &Request, code: ErrorCode) -> bool {
         ErrorCode::Busy | ErrorCode::NoLeader | ErrorCode::NotLeader | ErrorCode::ShuttingDown | ErrorCode::Timeout => {
             true
         }
-        // This node is too old for the request, and another node may be newer. `OpenSession` is the exception: the
-        // client stays with this node, and writes without a session.
+        // This node is too old for the request, and another node may be newer. `OpenSession` is the exception: a
+        // custom channel may refuse it, and the client then writes without a session.
         ErrorCode::BadFrame => *request != Request::OpenSession,
         _ => false,
     }

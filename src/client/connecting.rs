@@ -188,13 +188,8 @@ impl Client {
     }
 
     /// Handles the case that all addresses have failed. Decides whether the client should try them again.
-    fn failure_of_all_addresses(&self, mut failures: Vec<(String, Error)>) -> Failure {
-        let all_refused_with = |code| failures.iter().all(|(_, error)| error.is(code));
-        let all_demand_tls = all_refused_with(ErrorCode::TlsRequired);
-        let all_are_too_old_for_logins = self.login.is_some() && all_refused_with(ErrorCode::BadFrame);
-        if all_are_too_old_for_logins && let Some((_, error)) = failures.pop() {
-            return Failure::Final(error);
-        }
+    fn failure_of_all_addresses(&self, failures: Vec<(String, Error)>) -> Failure {
+        let all_demand_tls = failures.iter().all(|(_, error)| error.is(ErrorCode::TlsRequired));
         if failures.is_empty() || all_demand_tls {
             return Failure::Final(Error::from_failures(failures));
         }

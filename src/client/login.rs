@@ -266,7 +266,6 @@ impl Client {
                 Ok(channel)
             }
             Ok(other) => Err(Error::mismatched_answer(address, &other)),
-            Err(refusal) if refusal.code == ErrorCode::BadFrame => Err(too_old_for_logins(address)),
             Err(refusal) => {
                 if refusal.code == ErrorCode::LoginFailed {
                     login.state().refusals.insert(address.to_string(), (credentials.clone(), refusal.clone()));
@@ -292,8 +291,8 @@ impl Client {
     /// Sends a request about the node itself, such as [`Request::Status`], on a new connection. The request must name no
     /// key, and the node must answer it at once.
     ///
-    /// A node of an older version can't check a login. Neither can a leaderless node that does not know the user. An
-    /// operator still needs the status of such a node, so the client repeats the request without a login.
+    /// A leaderless node that does not know the user can't check a login. An operator still needs the status of such a
+    /// node, so the client repeats the request without a login.
     pub(super) fn ask_about_node(
         &self,
         address: &str,
@@ -302,7 +301,7 @@ impl Client {
     ) -> Result<Outcome, Error> {
         let login_error = match self.greet(address, request, deadline) {
             Ok((_, answer)) => return answer.result.map_err(Error::Refused),
-            Err(error) if error.is(ErrorCode::NoLeader) || error.is(ErrorCode::BadFrame) => error,
+            Err(error) if error.is(ErrorCode::NoLeader) => error,
             Err(error) => return Err(error),
         };
         let (_, answer) = self.dial_and_ask(address, request, self.settings.dial_timeout, deadline)?;
@@ -332,10 +331,4 @@ fn greeting_error(address: &str, error: &io::Error, deadline: Deadline<'_>) -> E
         io::ErrorKind::InvalidData => Error::BadAnswer { address: address.to_string(), why: error.to_string() },
         _ => Error::unreachable_at(address, error),
     }
-}
-
-fn too_old_for_logins(address: &str) -> Error {
-    let message =
-        format!("{address} runs an older version of raftkv, which has no users; update it, or connect without a login");
-    Error::Refused(api::Error::new(ErrorCode::BadFrame, message))
 }

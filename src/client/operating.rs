@@ -1,6 +1,4 @@
 //! The client's calls for operators: the state of one node, and the members of the cluster.
-//!
-//! A node of an older version may not know a call. The node then refuses the call with [`ErrorCode::BadFrame`].
 
 #[cfg(doc)]
 use raftkv_api::ErrorCode;
@@ -23,8 +21,7 @@ impl Client {
         self.ask_for_status(address, &Request::Scrub)
     }
 
-    /// Returns how long each stage of a request takes in the node at `address`. A node of an older version does not
-    /// measure the stages, and refuses with [`ErrorCode::BadFrame`].
+    /// Returns how long each stage of a request takes in the node at `address`.
     pub fn latency(&self, address: &str) -> Result<Latency, Error> {
         match self.ask_one(address, &Request::Latency)? {
             Outcome::Latency(latency) => Ok(*latency),
@@ -33,7 +30,7 @@ impl Client {
     }
 
     /// Returns the recorded slow requests of the node at `address`. Each request comes with the main cause of its
-    /// delay. A node of an older version refuses with [`ErrorCode::BadFrame`].
+    /// delay.
     pub fn slow(&self, address: &str) -> Result<SlowList, Error> {
         match self.ask_one(address, &Request::Slow(SlowCommand::List))? {
             Outcome::Slow(list) => Ok(*list),
@@ -41,8 +38,7 @@ impl Client {
         }
     }
 
-    /// Returns the members of the cluster, as the leader sees them. Nodes of an older version refuse with
-    /// [`ErrorCode::BadFrame`].
+    /// Returns the members of the cluster, as the leader sees them.
     pub fn members(&mut self) -> Result<MemberList, Error> {
         self.ask_about_members(&Request::Members)
     }
@@ -80,8 +76,7 @@ impl Client {
         }
     }
 
-    /// Returns which data the node at `address` stores, and how much space they take. A node of an older version
-    /// refuses with [`ErrorCode::BadFrame`].
+    /// Returns which data the node at `address` stores, and how much space they take.
     pub fn storage(&self, address: &str) -> Result<StoredData, Error> {
         match self.ask_one(address, &Request::Storage)? {
             Outcome::Storage(storage) => Ok(*storage),
@@ -90,8 +85,7 @@ impl Client {
     }
 
     /// Returns facts about the node at `address` for a support archive: its settings, its machine, and the last lines
-    /// of its log. The report holds no keys, values or secrets. A node of an older version refuses with
-    /// [`ErrorCode::BadFrame`].
+    /// of its log. The report holds no keys, values or secrets.
     pub fn report(&self, address: &str) -> Result<Report, Error> {
         match self.ask_one(address, &Request::Report)? {
             Outcome::Report(report) => Ok(*report),

@@ -8,7 +8,7 @@
 use raftkv_api::{ErrorCode, GROUP_WRITES_MAX, GroupAdmission, Outcome, Request, WriteGroup};
 use raftkv_base::limits::SESSION_RESULTS_MAX;
 
-use super::session::{SessionState, is_from_older_version, takes_number};
+use super::session::{SessionState, takes_number};
 use super::{Client, Error};
 
 // The cluster answers a repeated write group from the session's stored results. So a session must be able to store the results
@@ -19,21 +19,14 @@ const _: () = assert!(GROUP_WRITES_MAX <= SESSION_RESULTS_MAX);
 #[derive(Debug)]
 #[doc(hidden)]
 pub struct ScriptWriter {
-    grouping: Grouping,
-}
-
-#[derive(Debug)]
-enum Grouping {
-    /// The next write group has at most `writes_max` writes. If the cluster lacks the space for a group, the limit shrinks,
-    /// because a shorter group may still fit. The limit doubles again after each success.
-    Groups { writes_max: usize },
-    /// An older node has refused a write group, so each write goes alone.
-    SingleWrites,
+    /// The next write group has at most this many writes. If the cluster lacks the space for a group, or the feature for one of its
+    /// writes, the limit shrinks, because a shorter group may still succeed. The limit doubles again after each success.
+    writes_max: usize,
 }
 
 impl Default for ScriptWriter {
     fn default() -> ScriptWriter {
-        ScriptWriter { grouping: Grouping::Groups { writes_max: GROUP_WRITES_MAX } }
+        ScriptWriter { writes_max: GROUP_WRITES_MAX }
     }
 }
 
@@ -43,10 +36,8 @@ impl ScriptWriter {
     pub fn send(&mut self, client: &mut Client, writes: &[Request]) -> Vec<Result<Outcome, Error>> {
         let Some(first) = writes.first() else { return Vec::new() };
         let answers = self.send_group(client, writes).unwrap_or_else(|| vec![client.call(first)]);
-        if let Grouping::Groups { writes_max } = &mut self.grouping
-            && answers.iter().any(Result::is_ok)
-        {
-            *writes_max = (*writes_max * 2).min(GROUP_WRITES_MAX);
+        if answers.iter().any(Result::is_ok) {
+            self.writes_max = (self.writes_max * 2).min(GROUP_WRITES_MAX);
         }
         answers
     }
@@ -55,21 +46,19 @@ impl ScriptWriter {
     /// taken effect, and the caller must send the first write alone. That single write also opens a session for the
     /// next group.
     fn send_group(&mut self, client: &mut Client, writes: &[Request]) -> Option<Vec<Result<Outcome, Error>>> {
-        while let Grouping::Groups { writes_max } = self.grouping {
-            let group = client.numbered_group(&writes[..writes.len().min(writes_max)])?;
+        loop {
+            let group = client.numbered_group(&writes[..writes.len().min(self.writes_max)])?;
             let count = group.len();
             match client.call_group(group) {
                 Ok(answers) => return Some(answers),
-                Err(error) if error.is(ErrorCode::NoSpace) => {
-                    self.grouping = Grouping::Groups { writes_max: count / 2 }
+                Err(error) if error.is(ErrorCode::NoSpace) || error.is(ErrorCode::UpgradeNeeded) => {
+                    self.writes_max = count / 2
                 }
                 Err(error) if error.is(ErrorCode::SessionExpired) => client.session = SessionState::Closed,
-                Err(error) if is_from_older_version(&error) => self.grouping = Grouping::SingleWrites,
                 // Only the first write fails with this error. Each later write gets its own timeout in a later call.
                 Err(error) => return Some(vec![Err(error)]),
             }
         }
-        None
     }
 }
 

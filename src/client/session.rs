@@ -22,12 +22,11 @@ use raftkv_api as api;
 use raftkv_api::{ErrorCode, Instruction, Outcome, Request, RoutineResult, WriteId};
 use raftkv_base::SessionId;
 use raftkv_base::guard::{Guard, mutant};
-use raftkv_base::limits::TRANSACTIONS_LEVEL;
 
 use super::retry::Failure;
 use super::{Client, Deadline, Error};
 
-/// After a cluster has refused to open a session, the client writes without a session for this long.
+/// After a channel has refused to open a session, the client writes without a session for this long.
 const REOPEN_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -39,7 +38,7 @@ pub(super) enum SessionState {
         id: SessionId,
         last_number: u64,
     },
-    /// The cluster has members that are too old for sessions. The client asks for a session again at `retry_at`.
+    /// A custom [`Channel`](crate::Channel) has no sessions. The client asks for a session again at `retry_at`.
     Refused {
         retry_at: Instant,
     },
@@ -168,7 +167,7 @@ impl Client {
             {
                 Failure::Final(error)
             }
-            failure if pending.numbered.is_some() && is_caused_by_session(write, failure.error()) => {
+            failure if pending.numbered.is_some() && failure.error().is(ErrorCode::SessionExpired) => {
                 self.session = SessionState::Closed;
                 pending.numbered = None;
                 let error = failure.error().clone();
@@ -197,11 +196,11 @@ impl Client {
     fn try_open_session(&mut self, deadline: Deadline<'_>) -> Result<SessionState, Failure> {
         match self.attempt(&Request::OpenSession, deadline) {
             Ok(Outcome::Session { id, .. }) => Ok(SessionState::Open { id, last_number: 0 }),
-            Err(failure) if failure.error().is(ErrorCode::SessionExpired) || is_from_older_version(failure.error()) => {
+            Err(failure) if failure.error().is(ErrorCode::BadFrame) => {
                 Ok(SessionState::Refused { retry_at: raftkv_clock::instant() + REOPEN_INTERVAL })
             }
             Err(failure) if failure.error().is_login_refusal() => Err(failure),
-            // A node never gives these answers. Only a custom `Channel` without sessions may give them. The write then
+            // A node never gives these answers. Only a custom `Channel` may give them. The write then
             // goes without a session.
             Ok(_) | Err(Failure::Final(Error::Refused(_))) => Ok(SessionState::Closed),
             Err(failure) => Err(failure),
@@ -246,18 +245,4 @@ fn with_unknown_refusals(mut outcome: Outcome) -> Outcome {
 fn errors_in_group(outcome: &Outcome) -> impl Iterator<Item = Error> {
     let results = if let Outcome::WriteGroup(results) = outcome { &results[..] } else { &[] };
     results.iter().filter_map(|result| result.as_ref().err().cloned()).map(Error::Refused)
-}
-
-/// Whether the cluster has refused `write` because of its session. Either the session has expired, or a node is too old
-/// for sessions.
-fn is_caused_by_session(write: &Request, error: &Error) -> bool {
-    // Sessions exist since the feature level `TRANSACTIONS_LEVEL`. A write may need a later level. An older node may
-    // then support sessions, and still refuse this kind of write. Giving up the session would not help in that case.
-    let is_as_old_as_sessions = write.describe().level() <= TRANSACTIONS_LEVEL;
-    error.is(ErrorCode::SessionExpired) || (is_as_old_as_sessions && is_from_older_version(error))
-}
-
-/// Whether the node or the cluster is too old for the request.
-pub(super) fn is_from_older_version(error: &Error) -> bool {
-    error.is(ErrorCode::BadFrame) || error.is(ErrorCode::UpgradeNeeded)
 }

@@ -36,8 +36,6 @@ impl Client {
     ///
     /// A snapshot takes longer than other calls, so this function has its own `timeout`. After a timeout, the node continues
     /// the snapshot. A second call with the same `at_least` waits for that snapshot.
-    ///
-    /// A node of an older version refuses with [`ErrorCode::BadFrame`].
     pub fn snapshot(&self, address: &str, at_least: LogIndex, timeout: Duration) -> Result<TakenSnapshot, Error> {
         let deadline = self.settings().deadline_in(timeout.min(TIMEOUT_MAX));
         let timed_out = || Error::Timeout { address: address.to_string(), after: timeout };

@@ -20,9 +20,7 @@ impl Client {
         self.trace = Some(Ok(Vec::new()));
     }
 
-    /// Returns a timeline for each request since [`Client::begin_trace`], at most [`TRACE_TIMELINES_MAX`]. A node of an
-    /// older version runs the requests, but can't trace them. This method then fails with
-    /// [`ErrorCode::BadFrame`](raftkv_api::ErrorCode::BadFrame).
+    /// Returns a timeline for each request since [`Client::begin_trace`], at most [`TRACE_TIMELINES_MAX`].
     pub fn end_trace(&mut self) -> Result<Vec<Timeline>, Error> {
         self.trace.take().unwrap_or(Ok(Vec::new()))
     }

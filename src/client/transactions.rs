@@ -48,9 +48,7 @@ impl Client {
         }
     }
 
-    /// Deletes all keys of a range at one revision, and returns their number. The range may have any size once all
-    /// members run version 0.3.2 or later. Before that, a range with more than
-    /// [`TRANSACTION_KEYS_MAX`](raftkv_base::limits::TRANSACTION_KEYS_MAX) keys is refused, and no key is deleted.
+    /// Deletes all keys of a range at one revision, and returns their number. The range may have any size.
     ///
     /// Each range delete takes a log entry of its own, whereas small writes can share an entry. So many tiny range
     /// deletes are slower than plain deletes.

@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use raftkv::api::ErrorCode;
-use raftkv::base::limits::SEGMENTS_READY;
+use raftkv::base::limits::{PEER_PROTOCOL_LEVEL, SEGMENTS_READY};
 use raftkv::client::Error;
 
 use crate::common::site::Site;
@@ -98,7 +98,7 @@ fn disks_without_a_free_byte_fail_the_checks_but_no_probe_while_the_log_has_prep
         "raftkv status --check --wait --timeout-ms 60000; raftkv status --safe-to-stop 1 --wait --timeout-ms 60000";
     site.succeed(await_well);
     for node in [2, 3] {
-        site.cluster.await_log(node, "feature level", 1);
+        site.cluster.await_log(node, &format!("feature level {PEER_PROTOCOL_LEVEL}"), 1);
         let reserve = site.cluster.data_dir(node).join(format!("wal/{:016}.seg", 1 + SEGMENTS_READY));
         eventually("the segments are prepared", || reserve.exists());
     }

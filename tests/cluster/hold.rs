@@ -1,13 +1,16 @@
-//! The hold of an upgrade, with nodes of this version. `tools/release/upgrade` also takes the way back, with the old programs.
+//! The hold of an upgrade and the floor, with nodes of this version. `tools/release/upgrade` also takes the way back, with the old
+//! program.
 
 use raftkv::api::release::Release;
-use raftkv::api::{Action, KeyRange, Transaction};
-use raftkv::base::Operation;
-use raftkv::base::limits::{DATA_FORMAT_VERSION, PEER_PROTOCOL_LEVEL, TRANSACTION_KEYS_MAX};
+use raftkv::api::{Action, Comparison, Condition, ErrorCode, Expected, Transaction};
+use raftkv::base::limits::{DATA_FORMAT_VERSION, LEVEL_FLOOR, PEER_PROTOCOL_LEVEL, data_format_of};
 use serde_json::{Value, json};
 
+use crate::common::golden::expand;
 use crate::common::site::Site;
 use crate::common::{Processes, eventually, require};
+
+const WAY_OUT: &str = "remove the hold, or name one of 0.3.3, 0.3.4, 0.3.5";
 
 fn restart(cluster: &mut Processes, node: usize, release: &str) {
     cluster.kill(node);
@@ -26,18 +29,18 @@ fn formats_after_a_write(cluster: &mut Processes) -> Vec<u32> {
 fn one_held_member_holds_the_cluster_through_restarts_and_is_no_problem() {
     require!("curl");
     let mut site = Site::prepare(3);
-    site.cluster.hold_at(3, "0.3.2");
+    site.cluster.hold_at(3, "0.3.5");
     let mut site = site.start(&[]);
-    (1..=3).for_each(|node| site.cluster.await_log(node, "feature level 19", 1));
+    (1..=3).for_each(|node| site.cluster.await_log(node, "feature level 21", 1));
     site.succeed("raftkv status --check --wait --timeout-ms 60000");
     site.succeed("raftkv status --safe-to-stop 3 --wait --timeout-ms 60000");
     site.succeed("curl -f $HTTP/ready");
-    site.expect("raftkv status", 0, "upgrade hold: 0.3.2 on node 3; to finish");
+    site.expect("raftkv status", 0, "upgrade hold: 0.3.5 on node 3; to finish");
     let status: Value = serde_json::from_str(&site.succeed("raftkv status --json")).unwrap();
-    let hold = json!({ "release": "0.3.2", "nodes": [3], "has_effect": true });
-    assert_eq!(status["compatibility"], json!({ "oldest_release": "0.3.2", "holds": [hold] }));
+    let hold = json!({ "release": "0.3.5", "nodes": [3], "has_effect": true });
+    assert_eq!(status["compatibility"], json!({ "oldest_release": "0.3.5", "holds": [hold] }));
     for series in ["upgrade_holds", "oldest_compatible_release"] {
-        site.expect("curl -f $HTTP/metrics", 0, &format!("\nraftkv_{series}{{release=\"0.3.2\"}} 1\n"));
+        site.expect("curl -f $HTTP/metrics", 0, &format!("\nraftkv_{series}{{release=\"0.3.5\"}} 1\n"));
     }
 
     // First the leader remembers the hold. After their restarts, the others have never heard of it.
@@ -47,7 +50,7 @@ fn one_held_member_holds_the_cluster_through_restarts_and_is_no_problem() {
     (1..=2).for_each(|node| restart(cluster, node, ""));
     cluster.client().put("forgotten", "1").unwrap();
     cluster.spawn(3);
-    assert_eq!(formats_after_a_write(cluster), [17; 3]);
+    assert_eq!(formats_after_a_write(cluster), [19; 3]);
 
     restart(cluster, 3, "");
     (1..=3).for_each(|node| cluster.await_log(node, &format!("feature level {PEER_PROTOCOL_LEVEL}"), 1));
@@ -73,32 +76,31 @@ fn a_hold_at_0_3_3_keeps_its_format_and_is_no_problem() {
     assert_eq!(status["compatibility"], json!({ "oldest_release": "0.3.3", "holds": [hold] }));
 }
 
+/// A write that needs a level above that of 0.3.5.
+fn bounded_increment() -> Transaction {
+    Transaction::new()
+        .when(Condition::new("counter", Expected::Number(Comparison::Less, 50)))
+        .then(Action::add("counter", 1))
+}
+
 #[test]
 fn a_request_that_needs_a_newer_level_names_the_hold_of_a_single_node() {
     let mut cluster = Processes::prepare(1);
-    cluster.hold_at(1, "0.3.1");
+    cluster.hold_at(1, "0.3.4");
     cluster.start_all();
-    assert_eq!(formats_after_a_write(&mut cluster), [14]);
-    let mut client = cluster.client();
-    let put = |key| Operation::Put { key: format!("many/{key}").into(), value: "v".into() };
-    for puts in Vec::from_iter((0..=TRANSACTION_KEYS_MAX).map(put)).chunks(1000) {
-        client.write_all(puts).unwrap();
-    }
-    let refusal = client.delete_range(KeyRange::prefix("many/")).unwrap_err().to_string();
-    let reason = "the upgrade is held at 0.3.1 until RAFTKV_NODE_COMPATIBLE_WITH is removed from node 1";
+    assert_eq!(formats_after_a_write(&mut cluster), [18]);
+    let refusal = cluster.client().transact(bounded_increment()).unwrap_err().to_string();
+    let reason = "the upgrade is held at 0.3.4 until RAFTKV_NODE_COMPATIBLE_WITH is removed from node 1";
     assert!(refusal.contains(reason), "{refusal}");
-    let with_put = Transaction::new().then(Action::put("k", "v")).then(Action::DeleteRange(KeyRange::prefix("many/")));
-    let refusal = client.transact(with_put).unwrap_err().to_string();
-    assert!(!refusal.contains(reason), "the limit of a transaction stays after the upgrade: {refusal}");
 
-    restart(&mut cluster, 1, "0.3.2");
-    cluster.await_log(1, "feature level 19", 1);
-    assert_eq!(cluster.client().delete_range(KeyRange::prefix("many/")), Ok(TRANSACTION_KEYS_MAX as u64 + 1));
+    restart(&mut cluster, 1, "0.3.5");
+    cluster.await_log(1, "feature level 21", 1);
+    assert_eq!(formats_after_a_write(&mut cluster), [19]);
 
     // A hold that comes too late for its release still keeps the way back that is left.
-    restart(&mut cluster, 1, "0.3.1");
-    cluster.await_log(1, "set it to 0.3.2 to keep that way back", 1);
-    assert_eq!(formats_after_a_write(&mut cluster), [17]);
+    restart(&mut cluster, 1, "0.3.4");
+    cluster.await_log(1, "set it to 0.3.5 to keep that way back", 1);
+    assert_eq!(formats_after_a_write(&mut cluster), [19]);
 }
 
 #[test]
@@ -106,15 +108,15 @@ fn a_late_hold_has_no_effect_on_a_member_or_on_a_node_that_joins() {
     let mut site = Site::prepare(1).start(&[]);
     let cluster = &mut site.cluster;
     assert_eq!(formats_after_a_write(cluster), [DATA_FORMAT_VERSION]);
-    let no_effect = "RAFTKV_NODE_COMPATIBLE_WITH=0.3.1 has no effect for a return to that version";
-    restart(cluster, 1, "0.3.1");
+    let no_effect = "RAFTKV_NODE_COMPATIBLE_WITH=0.3.5 has no effect for a return to that version";
+    restart(cluster, 1, "0.3.5");
     cluster.await_log(1, no_effect, 1);
 
     let joining = cluster.add_joining(1);
-    restart(cluster, joining, "0.3.1");
+    restart(cluster, joining, "0.3.5");
     cluster.await_log(joining, no_effect, 1);
     eventually("the new node votes", || site.shell("raftkv transfer 2").0 == 0);
-    site.expect("raftkv status", 0, &format!("upgrade hold: 0.3.1 on nodes 1 and 2; {no_effect}"));
+    site.expect("raftkv status", 0, &format!("upgrade hold: 0.3.5 on nodes 1 and 2; {no_effect}"));
     site.succeed("raftkv status --check --wait --timeout-ms 60000");
     site.expect("raftkv get written", 0, "1");
 }
@@ -126,6 +128,44 @@ fn an_unknown_version_stops_the_start_and_leaves_no_directory() {
         restart(&mut cluster, 1, version);
         assert_eq!(cluster.end(1), Some(10), "{version}");
     }
-    assert_eq!(cluster.log(1).matches("the known versions are 0.3.1, 0.3.2, 0.3.3").count(), 3, "{}", cluster.log(1));
+    assert_eq!(cluster.log(1).matches(WAY_OUT).count(), 3, "{}", cluster.log(1));
     assert!(!cluster.data_dir(1).exists());
+}
+
+#[test]
+fn a_hold_below_the_floor_stops_the_start_and_changes_nothing() {
+    let mut site = Site::prepare(1);
+    expand(include_str!("../golden/format-2/directory.txt"), &site.cluster.data_dir(1));
+    site.succeed("cp -a node1 before");
+    for version in ["0.3.1", "0.3.2"] {
+        restart(&mut site.cluster, 1, version);
+        assert_eq!(site.cluster.end(1), Some(10), "{version}");
+    }
+    assert_eq!(site.cluster.log(1).matches(WAY_OUT).count(), 2, "{}", site.cluster.log(1));
+    site.succeed("diff -r before node1");
+}
+
+#[test]
+fn old_data_reach_the_floor_but_no_higher_level_while_a_member_is_absent() {
+    let mut site = Site::prepare(3);
+    let nodes = [(1, include_str!("../golden/format-3/node1.txt")), (3, include_str!("../golden/format-3/node3.txt"))];
+    for (node, directory) in nodes {
+        expand(directory, &site.cluster.data_dir(node));
+        // A stall of either node would cost the leader.
+        site.cluster.add_options(node, &["--election-timeout-min-ms", "1500", "--election-timeout-max-ms", "2000"]);
+        site.cluster.spawn(node);
+    }
+    let mut client = site.cluster.client();
+    assert!(client.transact(Transaction::new().then(Action::put("first", "1"))).unwrap().is_committed());
+    site.succeed("raftkv put leased 1 --timeout-ms 60000 --lease $(raftkv lease grant 1h --timeout-ms 60000)");
+    let revision = client.put("watched", "seen").unwrap();
+    site.expect(&format!("raftkv watch watched --from {revision} --limit 1"), 0, "seen");
+
+    // The absent member may have a hold.
+    let refusal = client.transact(bounded_increment()).unwrap_err();
+    assert!(refusal.is(ErrorCode::UpgradeNeeded) && refusal.to_string().contains("not reached node 2"), "{refusal}");
+    for (node, _) in nodes {
+        site.cluster.await_log(node, &format!("feature level {LEVEL_FLOOR}"), 1);
+        assert_eq!(site.cluster.data_format(node), data_format_of(LEVEL_FLOOR));
+    }
 }

@@ -235,8 +235,8 @@ impl Processes {
             arguments.extend(["--peer".to_string(), format!("{peer}={host}:{}", self.ports[peer - 1])]);
         }
         let options = &self.options[node - 1];
-        // Most tests compare whole logs, which snapshots would shorten. An older version does not know the option.
-        if self.old_programs[node - 1].is_none() && !options.iter().any(|option| option == "--snapshot-log-mib") {
+        // Most tests compare whole logs, which snapshots would shorten.
+        if !options.iter().any(|option| option == "--snapshot-log-mib") {
             arguments.extend(["--snapshot-log-mib".to_string(), "0".to_string()]);
         }
         if !options.iter().any(|option| option.starts_with("--election-timeout")) {
@@ -506,7 +506,7 @@ pub fn old_program() -> String {
     std::env::var("RAFTKV_OLD").expect("RAFTKV_OLD names the old program: use tools/release/upgrade")
 }
 
-/// The version of [`old_program`], such as `0.3.2`.
+/// The version of [`old_program`], such as `0.3.5`.
 pub fn old_release() -> String {
     let output = Command::new(old_program()).arg("--version").output().expect("the old program runs");
     String::from_utf8_lossy(&output.stdout).split_whitespace().nth(1).expect("it names its version").to_string()

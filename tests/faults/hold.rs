@@ -1,5 +1,4 @@
-//! A held upgrade from the program that `RAFTKV_OLD` names, and the way back. `tools/release/upgrade` runs these tests for each release
-//! that a hold can name.
+//! A held upgrade from the program that `RAFTKV_OLD` names, and the way back. `tools/release/upgrade` runs these tests.
 
 use std::process::Command;
 
@@ -7,7 +6,7 @@ use raftkv::api::Credentials;
 use raftkv::api::release::Release;
 use raftkv::base::limits::{DATA_FORMAT_VERSION, PEER_PROTOCOL_LEVEL};
 
-use crate::common::talk::Running;
+use crate::common::talk::{Running, netcat};
 use crate::common::{Processes, RAFTKV, eventually, old_program, old_release};
 use crate::load::{Load, Progress, await_caught_up, report_rounds, under_load_without_logs};
 use crate::upgrade::{formats, use_new_program, use_old_program};
@@ -30,10 +29,13 @@ fn run(cluster: &Processes, script: &str) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// A cluster of the old version, with authentication and a lease. The file `lease` holds the lease's id.
-fn old_cluster(nodes: usize) -> Processes {
+/// A cluster of the old version, with a hold at `release`, authentication and a lease. The file `lease` holds the lease's id.
+fn old_cluster(nodes: usize, release: &str) -> Processes {
     let mut cluster = Processes::prepare(nodes);
-    (1..=nodes).for_each(|node| use_old_program(&mut cluster, node));
+    for node in 1..=nodes {
+        use_old_program(&mut cluster, node);
+        cluster.hold_at(node, release);
+    }
     cluster.start_all();
     run(&cluster, "old user add root --role root; old auth enable");
     cluster.credentials = Some(Credentials::password("root", PASSWORD));
@@ -76,15 +78,21 @@ fn follow_changes(cluster: &Processes) {
     eventually("the continuous backup has the write", || has("followed 3"));
 }
 
+/// A node of the old version, which that version has restored from `backup` in the directory of `cluster`.
+fn restored_by_old_program(cluster: &Processes, backup: &str) -> Processes {
+    let mut restored = Processes::prepare(1);
+    let (directory, address) = (restored.data_dir(1), restored.address(1));
+    run(cluster, &format!("\"$OLD\" restore {backup} --data-dir {} --address {address}", directory.display()));
+    use_old_program(&mut restored, 1);
+    restored.credentials = cluster.credentials.clone();
+    restored.start_all();
+    restored
+}
+
 /// The old program restores each backup of the held cluster, and serves its keys, its lease and its users.
 fn assert_old_program_restores(cluster: &Processes) {
     for backup in ["held.backup", "held.db", "changes"] {
-        let mut restored = Processes::prepare(1);
-        let (directory, address) = (restored.data_dir(1), restored.address(1));
-        run(cluster, &format!("\"$OLD\" restore {backup} --data-dir {} --address {address}", directory.display()));
-        use_old_program(&mut restored, 1);
-        restored.credentials = cluster.credentials.clone();
-        restored.start_all();
+        let restored = restored_by_old_program(cluster, backup);
         let output = run(&restored, "old get leased/new; old expiry leased/new; old user list");
         assert!(
             output.starts_with("2\n") && output.contains("lease") && output.contains("added"),
@@ -97,12 +105,8 @@ fn assert_old_program_restores(cluster: &Processes) {
 
 /// Upgrades with a hold, goes back, upgrades again, and finishes. Returns the number of kills.
 fn go_there_and_back(cluster: &mut Processes, progress: &Progress) -> u64 {
-    let (release, old_formats) = (old_release(), formats(cluster));
-    let upgrade = |cluster: &mut Processes, node| {
-        cluster.hold_at(node, &release);
-        use_new_program(cluster, node);
-    };
-    kill_each(cluster, progress, upgrade);
+    let old_formats = formats(cluster);
+    kill_each(cluster, progress, use_new_program);
     run(cluster, DURING_THE_HOLD);
     follow_changes(cluster);
     kill_each(cluster, progress, |_, _| {});
@@ -110,21 +114,17 @@ fn go_there_and_back(cluster: &mut Processes, progress: &Progress) -> u64 {
     // An earlier release may have the same format.
     let oldest = Release::oldest_reader_of(old_formats[0]);
     assert!(run(cluster, "new status").contains(&format!("data readable by: raftkv {oldest} and later")));
-    // Version 0.3.1 lacks this option.
-    for program in if release == "0.3.1" { &["new"][..] } else { &["old", "new"] } {
-        run(cluster, &format!("{program} status --check --wait"));
-    }
+    run(cluster, "old status --check --wait; new status --check --wait");
     if cluster.len() > 1 {
         run(cluster, "old status --safe-to-stop 1 --wait");
     }
 
-    // The old program gets the variable too, and ignores it.
     kill_each(cluster, progress, use_old_program);
     let kept = run(cluster, "old lease show $(cat lease) --json; old user list; old get followed");
     assert!(kept.contains("\"keys\":2") && kept.contains("added") && kept.ends_with("3\n"), "{kept}");
     assert_old_program_restores(cluster);
 
-    kill_each(cluster, progress, upgrade);
+    kill_each(cluster, progress, use_new_program);
     assert_eq!(formats(cluster), old_formats);
     kill_each(cluster, progress, |cluster, node| cluster.hold_at(node, ""));
     (1..=cluster.len()).for_each(|node| cluster.await_log(node, &format!("feature level {PEER_PROTOCOL_LEVEL}"), 1));
@@ -138,9 +138,28 @@ fn go_there_and_back(cluster: &mut Processes, progress: &Progress) -> u64 {
 #[ignore = "needs a program of an old version: see tools/release/upgrade"]
 fn a_held_cluster_and_a_held_single_node_return_to_the_old_version() {
     let _alone = crate::alone();
-    for nodes in [3, 1] {
-        report_rounds(&format!("hold, cluster of {nodes}"), "kills", || {
-            under_load_without_logs(Load::default(), old_cluster(nodes), go_there_and_back)
+    // The old version may itself be held at the floor.
+    for (nodes, release) in [(3, old_release()), (1, old_release()), (3, "0.3.4".to_string())] {
+        report_rounds(&format!("hold at {release}, cluster of {nodes}"), "kills", || {
+            under_load_without_logs(Load::default(), old_cluster(nodes, &release), go_there_and_back)
         });
     }
+}
+
+#[test]
+#[ignore = "needs a program of an old version: see tools/release/upgrade"]
+fn the_old_version_restores_the_backups_of_a_cluster_without_a_hold() {
+    let _alone = crate::alone();
+    let mut cluster = Processes::start(1);
+    cluster.await_log(1, &format!("feature level {PEER_PROTOCOL_LEVEL}"), 1);
+    // Only Redis's clients have written this store, which the old version can't record.
+    assert_eq!(netcat(&cluster, 1).say("*3\r\n$3\r\nSET\r\n$4\r\npage\r\n$6\r\ncached\r").line(), "+OK");
+    run(&cluster, "new backup redis.backup");
+    assert_eq!(run(&restored_by_old_program(&cluster, "redis.backup"), "old get page"), "cached\n");
+
+    run(&cluster, "new user add root --role root; new auth enable");
+    cluster.credentials = Some(Credentials::password("root", PASSWORD));
+    run(&cluster, "new user add added --home added/; new quota set added/ --keys 5; new backup users.backup");
+    let output = run(&restored_by_old_program(&cluster, "users.backup"), "old get page; old user list");
+    assert!(output.starts_with("cached\n") && output.contains("added"), "{output}");
 }

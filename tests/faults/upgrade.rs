@@ -1,12 +1,12 @@
-//! A rolling upgrade from the program that `RAFTKV_OLD` names to this version. `tools/release/upgrade` runs these tests for each release.
+//! A rolling upgrade from the program that `RAFTKV_OLD` names to this version. `tools/release/upgrade` runs these tests.
 //! `RAFTKV_NEW` may name another build of this version.
 
 use std::process::Command;
 
+use raftkv::api::{Comparison, Condition, Expected, Transaction};
 use raftkv::base::limits::{DATA_FORMAT_VERSION, PEER_PROTOCOL_LEVEL};
 
-use crate::common::talk::netcat;
-use crate::common::{Processes, RAFTKV, eventually, old_program};
+use crate::common::{Processes, RAFTKV, WAIT_MAX, eventually, old_program};
 use crate::load::{Load, Progress, await_caught_up, report_rounds, under_load};
 
 /// The node runs the old program from its next start on.
@@ -55,14 +55,10 @@ pub fn formats(cluster: &Processes) -> Vec<u32> {
     (1..=cluster.len()).map(|node| cluster.data_format(node)).collect()
 }
 
-/// Runs an empty transaction, which makes no revision. An old node that is asked passes the client on to a new one.
-fn transact(cluster: &Processes) -> Result<(), &'static str> {
-    cluster.client().transact(raftkv::api::Transaction::new()).map(drop).map_err(|error| error.code())
-}
-
-/// Sends a routine that makes no revision.
-fn delete_by_resp(cluster: &Processes, node: usize) -> String {
-    netcat(cluster, node).say("*3\r\n$3\r\nDEL\r\n$1\r\n?\r\n$1\r\n!\r").line()
+/// Sends `node` a transaction that the old version lacks. It makes no revision.
+fn use_new_feature(cluster: &Processes, node: usize) -> Result<(), &'static str> {
+    let transaction = Transaction::new().when(Condition::new("?", Expected::Number(Comparison::Less, 1)));
+    cluster.client_of(&[node], WAIT_MAX).transact(transaction).map(drop).map_err(|error| error.code())
 }
 
 /// Upgrades all nodes. The first one goes back to the old version once. Returns the number of restarts.
@@ -87,29 +83,15 @@ fn upgrade(cluster: &mut Processes, progress: &Progress) -> u64 {
     }
     assert_links_stay(cluster, progress);
     assert_eq!(formats(cluster), old_formats, "node {last} still runs the old version");
-    let has_new_format = old_formats != [DATA_FORMAT_VERSION; 3];
-    if has_new_format {
-        assert!((1..=3).all(|node| !cluster.log(node).contains(&level)), "the level has risen too early");
-    }
-    // Later releases have transactions and routines already.
-    if old_formats == [2; 3] {
-        assert_eq!(transact(cluster), Err("upgrade_needed"));
-        assert!(delete_by_resp(cluster, first).starts_with("-ERR upgrade_needed"));
-    }
+    assert!((1..=3).all(|node| !cluster.log(node).contains(&level)), "the level has risen too early");
+    assert_eq!(use_new_feature(cluster, first), Err("upgrade_needed"));
 
     restart(cluster, last, new(last));
     (1..=3).for_each(|node| cluster.await_log(node, &level, 1));
     assert_links_stay(cluster, progress);
     assert_eq!(formats(cluster), [DATA_FORMAT_VERSION; 3]);
-    assert_eq!(transact(cluster), Ok(()));
-    assert_eq!(delete_by_resp(cluster, first), ":0");
+    assert_eq!(use_new_feature(cluster, first), Ok(()));
 
-    if !has_new_format {
-        // The way back stays open, even without a hold.
-        restart(cluster, first, |cluster| use_old_program(cluster, first));
-        assert_links_stay(cluster, progress);
-        return restarts;
-    }
     // Now the old program refuses the directory, and names the version to use.
     assert_eq!(cluster.stop(first), Some(0));
     use_old_program(cluster, first);
@@ -135,65 +117,44 @@ fn a_cluster_is_upgraded_under_load_one_node_after_the_other() {
     });
 }
 
-/// For each release: its data format, and the commands that its nodes were the first to serve, with a part of their output.
-/// `$ROUND` keeps the keys and files of two runs apart.
-const COMMANDS: [(u32, &[(&str, &str)]); 8] = [
-    (
-        2,
-        &[
-            ("raftkv put $ROUND/a first && raftkv get $ROUND/a", "first"),
-            ("raftkv list $ROUND/", "/a"),
-            ("raftkv put $ROUND/gone 1 && raftkv delete $ROUND/gone && echo GET $ROUND/gone | raftkv client", "(nil)"),
-            ("printf 'PUT line typed\\nGET line\\n' | raftkv client", "typed"),
-            ("raftkv status", "leader"),
-            ("raftkv status --json", "\"leader\""),
-        ],
-    ),
-    (
-        6,
-        &[
-            ("raftkv list $ROUND/ --values", "first"),
-            ("raftkv get $ROUND/a --read any --trace", "first"),
-            ("raftkv add $ROUND/sum 41", "41"),
-            ("echo PUT $ROUND/txn whole | raftkv txn && raftkv get $ROUND/txn", "whole"),
-            ("raftkv put $ROUND/once 1 --once $(raftkv session):1", "OK"),
-            ("raftkv put $ROUND/brief 1 --lease $(raftkv lease grant 1h) && raftkv expiry $ROUND/brief", ""),
-            ("raftkv watch $ROUND/a --from 1 --limit 1", "first"),
-            ("raftkv lock $ROUND/lock -- echo held", "held"),
-            ("raftkv export", "/a first"),
-            ("raftkv export $ROUND/ --json", "\"value\":\"first\""),
-            (
-                "raftkv backup $ROUND.backup && raftkv verify $ROUND.backup && raftkv export --from $ROUND.backup",
-                "/a first",
-            ),
-            ("raftkv member demote 3 && raftkv member list && raftkv member promote 3", "learner"),
-            ("raftkv transfer && raftkv status --latency && raftkv status --safe-to-stop 1", ""),
-            ("raftkv scrub && raftkv snapshot && raftkv support $ROUND.tar.gz", ""),
-        ],
-    ),
-    (7, &[("echo PUT $ROUND/in imported | raftkv import && raftkv get $ROUND/in", "imported")]),
-    (
-        11,
-        &[
-            ("raftkv history $ROUND/a", "first"),
-            ("raftkv put $ROUND/a second && raftkv diff $ROUND/ --from-backup $ROUND.backup", "second"),
-            ("raftkv revert $ROUND/ --from-backup $ROUND.backup --yes && raftkv get $ROUND/a", "first"),
-            ("raftkv role add $ROUND && raftkv role list", "round"),
-            ("raftkv user add $ROUND --no-password && raftkv user list", "round"),
-            ("raftkv auth status && raftkv quota list && raftkv slow", "off"),
-        ],
-    ),
-    (14, &[("raftkv backup $ROUND.db --format etcd && raftkv verify $ROUND.db", "")]),
-    (17, &[("raftkv lease list", "LEASE")]),
-    (18, &[("raftkv status", "data readable by: raftkv 0.3.")]),
-    (19, &[("raftkv status", "data readable by: raftkv 0.3.5")]),
+/// Commands, each with a part of its output. `$ROUND` keeps the keys and files of two runs apart.
+const COMMANDS: &[(&str, &str)] = &[
+    ("raftkv put $ROUND/a first && raftkv get $ROUND/a", "first"),
+    ("raftkv list $ROUND/", "/a"),
+    ("raftkv put $ROUND/gone 1 && raftkv delete $ROUND/gone && echo GET $ROUND/gone | raftkv client", "(nil)"),
+    ("printf 'PUT line typed\\nGET line\\n' | raftkv client", "typed"),
+    ("raftkv status", "leader"),
+    ("raftkv status --json", "\"leader\""),
+    ("raftkv list $ROUND/ --values", "first"),
+    ("raftkv get $ROUND/a --read any --trace", "first"),
+    ("raftkv add $ROUND/sum 41", "41"),
+    ("echo PUT $ROUND/txn whole | raftkv txn && raftkv get $ROUND/txn", "whole"),
+    ("raftkv put $ROUND/once 1 --once $(raftkv session):1", "OK"),
+    ("raftkv put $ROUND/brief 1 --lease $(raftkv lease grant 1h) && raftkv expiry $ROUND/brief", ""),
+    ("raftkv watch $ROUND/a --from 1 --limit 1", "first"),
+    ("raftkv lock $ROUND/lock -- echo held", "held"),
+    ("raftkv export", "/a first"),
+    ("raftkv export $ROUND/ --json", "\"value\":\"first\""),
+    ("raftkv backup $ROUND.backup && raftkv verify $ROUND.backup && raftkv export --from $ROUND.backup", "/a first"),
+    ("raftkv member demote 3 && raftkv member list && raftkv member promote 3", "learner"),
+    ("raftkv transfer && raftkv status --latency && raftkv status --safe-to-stop 1", ""),
+    ("raftkv scrub && raftkv snapshot && raftkv support $ROUND.tar.gz", ""),
+    ("echo PUT $ROUND/in imported | raftkv import && raftkv get $ROUND/in", "imported"),
+    ("raftkv history $ROUND/a", "first"),
+    ("raftkv put $ROUND/a second && raftkv diff $ROUND/ --from-backup $ROUND.backup", "second"),
+    ("raftkv revert $ROUND/ --from-backup $ROUND.backup --yes && raftkv get $ROUND/a", "first"),
+    ("raftkv role add $ROUND && raftkv role list", "round"),
+    ("raftkv user add $ROUND --no-password && raftkv user list", "round"),
+    ("raftkv auth status && raftkv quota list && raftkv slow", "off"),
+    ("raftkv backup $ROUND.db --format etcd && raftkv verify $ROUND.db", ""),
+    ("raftkv lease list", "LEASE"),
+    ("raftkv status", "data readable by: raftkv 0.3.5"),
 ];
 
-/// Runs the commands of this version that nodes with this data format can serve. The old nodes come first in the addresses.
-fn assert_commands_work(cluster: &Processes, format: u32, round: &str) {
+/// Runs the commands of this version that the old nodes can serve. The old nodes come first in the addresses.
+fn assert_commands_work(cluster: &Processes, round: &str) {
     let program = std::env::var("RAFTKV_NEW").unwrap_or(RAFTKV.to_string());
-    let served = COMMANDS.iter().filter(|(since, _)| *since <= format).flat_map(|(_, commands)| *commands);
-    for (script, part) in served {
+    for (script, part) in COMMANDS {
         let mut shell = Command::new("sh");
         shell.arg("-c").arg(format!("raftkv() {{ \"$PROGRAM\" \"$@\"; }}; {script}"));
         shell.current_dir(cluster.directory.path()).env("PROGRAM", &program).env("ROUND", round);
@@ -214,12 +175,10 @@ fn the_new_commands_work_with_old_nodes_and_with_a_mixed_cluster() {
     // The first write follows the entry that raises the feature level.
     cluster.client().put("first", "1").expect("the old nodes serve");
     cluster.converge();
-    let format = formats(&cluster).into_iter().max().expect("three nodes");
-    assert!(COMMANDS.iter().any(|(since, _)| *since == format), "COMMANDS lacks the release with format {format}");
-    assert_commands_work(&cluster, format, "old-round");
+    assert_commands_work(&cluster, "old-round");
 
     for node in [2, 3] {
         restart(&mut cluster, node, |cluster| use_new_program(cluster, node));
     }
-    assert_commands_work(&cluster, format, "mixed-round");
+    assert_commands_work(&cluster, "mixed-round");
 }

@@ -153,11 +153,8 @@ impl Channel for Refusing {
 
 #[test]
 fn no_request_follows_a_refused_login() {
-    let put = |code, timeout| {
-        let settings = ClientSettings { timeout, ..ClientSettings::default() };
-        let client = Client::over(Refusing(code), vec!["one:1".into(), "two:1".into()], settings);
-        client.with_credentials(Credentials::password("shop", "right")).put("a", "1").unwrap_err()
-    };
-    assert!(put(ErrorCode::BadFrame, WAIT_MAX).message().contains("has no users"));
-    assert!(put(ErrorCode::NoLeader, WAIT_MAX / 200).is(ErrorCode::NoLeader));
+    let settings = ClientSettings { timeout: WAIT_MAX / 200, ..ClientSettings::default() };
+    let client = Client::over(Refusing(ErrorCode::NoLeader), vec!["one:1".into(), "two:1".into()], settings);
+    let refusal = client.with_credentials(Credentials::password("shop", "right")).put("a", "1").unwrap_err();
+    assert!(refusal.is(ErrorCode::NoLeader));
 }

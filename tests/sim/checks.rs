@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 
 use raftkv_api::{Command, CommandKind};
 use raftkv_base::PersistSeq;
+use raftkv_base::limits::LEVEL_FLOOR;
 
 use crate::agents::EtcdLedger;
 use crate::checkers::durable::term_at;
@@ -168,8 +169,8 @@ impl Checks {
     fn on_commands(&mut self, commands: Vec<Command>, position: CommitPosition) -> Verdict {
         let mut caller = Caller::ANONYMOUS;
         for command in commands {
-            let is_allowed = is_plain(&command) || self.model.has_history();
-            ensure("a new kind of command follows its feature level", is_allowed, || {
+            let is_allowed = is_plain(&command) || self.level >= LEVEL_FLOOR;
+            ensure("only plain writes precede the floor", is_allowed, || {
                 format!("entry {} has {command:?}", position.index)
             })?;
             match command.kind {

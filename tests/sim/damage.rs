@@ -9,7 +9,6 @@
 //! Memory can be damaged, too. Then one node has a wrong value, and the others must tell.
 
 use raftkv_api::RecordParts;
-use raftkv_base::limits::SNAPSHOTS_LEVEL;
 use raftkv_disk::{MemoryDisk, Wal};
 use raftkv_kv::{AuxiliaryCursor, StoreBuilder};
 use raftkv_raft::Recovered;
@@ -34,9 +33,6 @@ impl World {
         let voters = self.checks.roster.members().map_or(self.plan.founders(), |members| members.voters.len());
         if voters < 3 || !self.nodes.iter().all(is_intact) {
             return; // a majority must be right
-        }
-        if self.nodes.iter().any(|node| node.program.level < SNAPSHOTS_LEVEL) {
-            return; // without snapshots, only a restart replaces a wrong state
         }
         if self.random.one_in(2) {
             self.nodes[at].spoils_snapshot = true;

@@ -16,7 +16,6 @@ enum Fault {
     RunAndRefuseEach(ErrorCode),
     /// The write group's answer is lost, and the node refuses the first write of the next group.
     RunAndRefuseFirst(ErrorCode),
-    RefuseAll(ErrorCode),
     /// The node has no space for a write group with this write.
     NoSpaceWith(u8),
 }
@@ -41,13 +40,13 @@ fn run(mut fault: Option<Fault>) -> (Vec<&'static str>, Vec<u8>, usize) {
         };
         assert!(group.is_numbered() && group.admission == raftkv_api::GroupAdmission::AllOrNone);
         let answer = |results| Act::Answer(Ok(Outcome::WriteGroup(results)));
-        let fault = if let Some(Fault::RefuseAll(_) | Fault::NoSpaceWith(_)) = fault { fault } else { fault.take() };
+        let fault = if let Some(Fault::NoSpaceWith(_)) = fault { fault } else { fault.take() };
         let expiry = matches!(fault, Some(Fault::ForgetSession)).then_some(ErrorCode::SessionExpired);
         if let Some(code) = next_refusal.take().or(expiry) {
             return answer(vec![Err(raftkv_api::Error::new(code, "refused")); group.len()]);
         }
         match fault {
-            Some(Fault::Refuse(code) | Fault::RefuseAll(code)) => return refused(code),
+            Some(Fault::Refuse(code)) => return refused(code),
             Some(Fault::NoSpaceWith(key))
                 if group.commands().iter().any(|write| write.operations[0].key() == [key]) =>
             {
@@ -88,11 +87,10 @@ fn all_writes_run_once_and_in_order_after_a_refusal_or_a_lost_answer() {
         (Some(Fault::Refuse(ErrorCode::Busy)), 3),
         (Some(Fault::Refuse(ErrorCode::NoLeader)), 3),
         (Some(Fault::Refuse(ErrorCode::OutcomeUnknown)), 3),
-        (Some(Fault::Refuse(ErrorCode::UpgradeNeeded)), 16),
+        (Some(Fault::Refuse(ErrorCode::UpgradeNeeded)), 4),
         (Some(Fault::LoseAnswer), 3),
         (Some(Fault::RunAndClose), 3),
         (Some(Fault::ForgetSession), 4),
-        (Some(Fault::RefuseAll(ErrorCode::BadFrame)), 16),
     ] {
         assert_eq!(run(fault), (vec!["ok"; 15], (0..15).collect(), requests), "{fault:?}");
     }

@@ -81,7 +81,7 @@ fn a_keep_alive_is_repeated_without_a_session() {
 }
 
 #[test]
-fn a_client_of_an_upgraded_cluster_asks_for_a_session_again() {
+fn a_client_asks_again_for_a_refused_session() {
     let server = Server::start(1, |_, _| put_done());
     let mut client = client(&[&server.address], 60_000);
     client.put("k", "1").unwrap();

@@ -80,11 +80,14 @@ pub const ENVELOPE_VERSION_MAX: u32 = REDIS_ONLY_ENVELOPE_VERSION;
 /// The highest feature level that this program knows: which messages, log entries and files it can read. For their messages,
 /// two nodes use the lower of their levels.
 pub const PEER_PROTOCOL_LEVEL: u32 = 22;
-/// The first level with ReadIndex requests, with which a node asks its leader how far to apply the log. A node
-/// sends no such request to a leader of a lower level, because an unknown message would break the link.
+/// The level of the previous release. The handshake refuses a peer whose program knows less.
+pub const PEER_PROTOCOL_LEVEL_MIN: u32 = 21;
+/// The *floor*: the lowest level at which a cluster works. A leader raises older data to it without waiting for absent members,
+/// and no hold may lie below it. The previous release can still be held at this level.
+pub const LEVEL_FLOOR: u32 = 20;
+/// The first level with ReadIndex requests, with which a node asks its leader how far to apply the log.
 pub const READ_INDEX_LEVEL: u32 = 2;
-/// The first level with lists of writes. A node does not forward a list to a leader of a lower level: it refuses the
-/// list with `bad_frame`, and the client sends the writes one by one.
+/// The first level with lists of writes.
 pub const WRITE_LISTS_LEVEL: u32 = 3;
 /// The first level with snapshots, and the first that a cluster adopts as a whole: a leader announces it in an entry of
 /// kind `Level` once all members can read it. Nodes of a lower level can't read such entries.
@@ -124,8 +127,6 @@ pub const PROFILES_LEVEL: u32 = 16;
 /// The first level at which every node that runs as etcd keeps its files in the folder `member`. Older programs can't find
 /// them there.
 pub const MEMBER_FOLDER_LEVEL: u32 = 17;
-/// The oldest level that this version still speaks. A peer below it is refused in the handshake.
-pub const PEER_PROTOCOL_LEVEL_MIN: u32 = 1;
 /// The first level at which the memory limits the leases, in place of [`LEASES_MAX`].
 pub const MANY_LEASES_LEVEL: u32 = 17;
 /// The first level that compares more keys than [`TRANSACTION_KEYS_MAX`] in one routine.
@@ -161,7 +162,7 @@ pub const RESTORE_REVISIONS_PER_MS: u64 = 1000;
 pub const KEY_BYTES_MAX: usize = 4 * 1024;
 /// Longest value, in bytes. Reached: `value_too_large`.
 pub const VALUE_BYTES_MAX: usize = 1536 * 1024;
-/// The same below [`ETCD_LEVEL`]. Reached there: `upgrade_needed`.
+/// The same for the entries below [`ETCD_LEVEL`].
 pub const OLD_VALUE_BYTES_MAX: usize = 1024 * 1024;
 /// Most operations in one command that is no transaction. Reached: a node that has to apply the command stops.
 pub const COMMAND_OPERATIONS_MAX: usize = 1024;

@@ -245,7 +245,7 @@ kinds! {
         "The login may not see the problems.",
         "Use a login with the role monitor.";
     Unclassified: "unclassified", Warning, [], Never,
-        "A node has reported a problem without its code, as older versions do.",
+        "A node has reported a problem without its code, for example because its disk hangs.",
         "Do what the message says.";
 
     // Notices.

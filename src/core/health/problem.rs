@@ -156,10 +156,8 @@ pub enum Problem {
         plain_link: Option<NodeId>,
     },
     AuthenticationOff,
-    /// `below_level` names the members that prevent authentication.
     AuthenticationPending {
         leads: bool,
-        below_level: Option<String>,
     },
     RescuePassword,
     /// `variable` has made the node trust such peers.
@@ -244,8 +242,6 @@ pub enum DirectoryAdvice {
     RejoinIsOff,
     NoMajority,
     NoLeader,
-    /// Names the members that keep the cluster below the level of rejoins.
-    BelowLevel(String),
     Rejoins {
         after_silence: Duration,
     },

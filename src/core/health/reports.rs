@@ -24,13 +24,12 @@ pub fn status_sentences(problems: &[Problem]) -> impl Iterator<Item = String> {
     problems.iter().filter(|problem| problem.kind().row().severity > Severity::Notice).map(Problem::to_string)
 }
 
-/// The storage report has a newer figure than the node's own problems. An older node has no such problem at all.
+/// The storage report has a newer figure than the node's own problems.
 pub(crate) fn disk_free_report(stored: Option<&StoredData>) -> Option<ProblemReport> {
     Problem::from_disk_free(stored?.disk_free?).map(|problem| problem.report())
 }
 
-/// The problems and notices of a node. An older node sends no codes, and a node whose disk hangs sends no `stored`. The
-/// sentences in the status then stand in.
+/// The problems and notices of a node. A node whose disk hangs sends no `stored`. The sentences in its status then stand in.
 pub fn reports_of(status: &Status, stored: Option<&StoredData>) -> Vec<ProblemReport> {
     if let Some(health) = stored.and_then(|stored| stored.health.as_ref()) {
         return health.problems.clone();

@@ -115,8 +115,8 @@ fn reported_link(statuses: &[Status], from: NodeId, to: NodeId) -> LinkReport {
     }
 }
 
-/// Adds a stall or a full disk from a member's own answers to the leader's list. A leader can't see that a follower applies nothing,
-/// and an older leader lists no stall at all. It learns of a full disk only when the follower's log has used up its prepared space.
+/// Adds a stall or a full disk from a member's own answers to the leader's list. A leader can't see that a follower applies nothing.
+/// It learns of a full disk only when the follower's log has used up its prepared space.
 pub fn add_own_problem(list: &mut MemberList, status: &Status, stored: Option<&StoredData>) {
     let is_stall = |code: &str| ProblemKind::from_code(code).is_some_and(|kind| kind.has(Consequence::NoProgress));
     let stall = reports_of(status, None).into_iter().find(|report| is_stall(&report.code));

@@ -154,7 +154,7 @@ impl Worded for Problem {
             Problem::AuthenticationOff => {
                 "clients need no certificate, and authentication is not on, which keeps nobody out: run raftkv auth enable".into()
             }
-            Problem::AuthenticationPending { leads, below_level } => pending_authentication(*leads, below_level.as_deref()),
+            Problem::AuthenticationPending { leads } => pending_authentication(*leads),
             Problem::RescuePassword => format!(
                 "it accepts a rescue password for root: set root's password, and restart it without {}",
                 names.name(NodeOption::RescuePasswordFile)
@@ -405,11 +405,6 @@ fn directory_advice(id: NodeId, advice: &DirectoryAdvice, names: OptionNames) ->
         DirectoryAdvice::NoLeader => {
             "it can rejoin only if the other voters elect a leader; raftkv status names the next step".into()
         }
-        DirectoryAdvice::BelowLevel(why) => format!(
-            "it can't rejoin yet, because {why}. Without an upgrade, stop the node, run raftkv member replace {id} \
-             NEW_ID=HOST:PORT --no-wait, and start the node under the new id, with an empty directory and {}",
-            names.name(NodeOption::Join)
-        ),
         DirectoryAdvice::Rejoins { after_silence } => format!(
             "it rejoins by itself once it has caught up, and the old directory has been silent for \
              {} s. If the volume of node {id} still exists, stop the node now, and mount that volume",
@@ -429,9 +424,9 @@ fn lost_vote(voters: usize) -> String {
     }
 }
 
-fn pending_authentication(leads: bool, below_level: Option<&str>) -> String {
+fn pending_authentication(leads: bool) -> String {
     let way_out = if leads {
-        below_level.unwrap_or("if this lasts, give root the role root, and run raftkv auth enable")
+        "if this lasts, give root the role root, and run raftkv auth enable"
     } else {
         "if this lasts, give the leader that option too"
     };

@@ -45,8 +45,8 @@
 //!
 //! `packing` describes numbers and bytes. The items come in this order, and each session is followed by its results. Each
 //! item adds one hash to the digest. The counters are left out while both are 0. So an empty auxiliary state adds nothing, and
-//! states of older versions keep their digest. A backup has only the leases, the expiring keys, the users, roles
-//! and quotas, and the item about Redis's clients.
+//! states of older versions keep their digest. A backup has only the leases, the expiring keys, the users, the roles
+//! and the quotas. A backup from the commit of format 20 may also have the item about Redis's clients.
 
 use std::ops::Bound;
 use std::sync::Arc;

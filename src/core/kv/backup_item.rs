@@ -12,7 +12,7 @@ pub enum BackupItem<'a> {
     Expiring(KeyExpiry, &'a [u8]),
     /// [`Access::restore`] reads it.
     Access,
-    /// Only Redis's clients have written the keys.
+    /// No backup gets this item today, because 0.3.5 would refuse it. The commit of format 20 has written it.
     RedisOnly,
 }
 

@@ -1,7 +1,8 @@
 //! Records whether only Redis's clients have written the keys of the store. A flush of Redis deletes database 0 only then. Pure.
 //!
 //! One flag covers the whole store, because a flag in each record would cost all users memory. The flag errs to one side: it is off
-//! unless the log proves it. So it is off for the keys of an older version, and after an import.
+//! unless the log proves it. So it is off for the keys of an older version, and after an import. It is off after a restore too,
+//! because the previous release would refuse a backup with this flag.
 //!
 //! | flag | event | next |
 //! |---|---|---|

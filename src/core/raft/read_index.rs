@@ -35,7 +35,7 @@
 //! after a write need not wait for the next heartbeat. Entries that arrive later are committed on arrival.
 //!
 //! A *commit index update* is an answer without a request, and has only this last effect. The leader sends it before the results
-//! of forwarded writes, so that the follower can apply them before it acknowledges them. Older versions ignore it.
+//! of forwarded writes, so that the follower can apply them before it acknowledges them.
 
 use std::collections::{BTreeSet, VecDeque};
 

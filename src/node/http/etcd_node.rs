@@ -264,10 +264,6 @@ impl CallHost for EtcdNode<'_, '_> {
         self.context.end_wait(self.call);
     }
 
-    fn level_at_most(&self) -> u32 {
-        self.context.shared().served.level_at_most()
-    }
-
     fn watch_index(&self) -> WatchIndex {
         self.context.shared().watch_index.clone()
     }

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use raftkv_api::ErrorCode::{BadFrame, Busy, LoginRequired, PermissionDenied, RateLimited, UpgradeNeeded};
+use raftkv_api::ErrorCode::{Busy, LoginRequired, PermissionDenied, RateLimited};
 use raftkv_api::survey::KeyGroup;
 use raftkv_api::{
     Error, Instruction, InstructionResult, MemberList, MemberRequest, MemberStatus, Outcome, Request, SlowCommand,
@@ -95,8 +95,8 @@ fn add_headline(
     stored: Option<&StoredData>,
     members: Result<&MemberList, Option<&Error>>,
 ) {
-    // An older leader can't list the members, and a busy node does not ask for them. Neither shows that the leader is gone.
-    let is_harmless = |error: &&Error| matches!(error.code, BadFrame | UpgradeNeeded | Busy | RateLimited);
+    // A busy node does not ask for the members. That does not show that the leader is gone.
+    let is_harmless = |error: &&Error| matches!(error.code, Busy | RateLimited);
     let failure = members.err().flatten().filter(|error| status.leader.is_none() || !is_harmless(error));
     let leader = status.leader.as_ref().map(|leader| leader.id).filter(|_| failure.is_none());
     let storage = stored.map_or(StorageAnswer::Unavailable, StorageAnswer::Report);
@@ -127,11 +127,8 @@ pub fn node(request: &HttpRequest, site: &Site) -> Handled {
     let of_node =
         move |question: MemberRequest| if is_own { question.request() } else { Request::OfMember { node, question } };
     ask(of_node(MemberRequest::Slow), move |slow, _| {
-        let slow = match slow {
-            Ok(Outcome::Slow(list)) => Some(slow_json(&list)),
-            Err(error) if error.code != UpgradeNeeded => return Err(error.into()),
-            _ => None,
-        };
+        let Outcome::Slow(list) = slow? else { return unexpected() };
+        let slow = slow_json(&list);
         ask(of_node(MemberRequest::Storage), move |stored, _| {
             let stored = if let Ok(Outcome::Storage(stored)) = stored { Some(stored) } else { None };
             ask(of_node(MemberRequest::Status), move |status, _| {

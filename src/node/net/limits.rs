@@ -19,7 +19,7 @@ pub const TURN_HANDSHAKES_MAX: usize = 4;
 /// certificate files.
 pub const TLS_RECHECK_INTERVAL: Duration = Duration::from_secs(600);
 /// Memory for the cursors of all unfinished scans of a node. Reached: the node forgets the oldest cursors.
-/// Their scans may start again and repeat keys. Below `REDIS_LEVEL`, such a cursor is invalid.
+/// Their scans may start again and repeat keys.
 pub const RESP_CURSORS_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Memory for the scripts that a node keeps for `EVALSHA`. Reached: the node forgets the oldest scripts.
 pub const RESP_SCRIPTS_BYTES_MAX: usize = 16 * 1024 * 1024;

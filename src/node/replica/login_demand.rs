@@ -2,18 +2,16 @@
 //!
 //! This file checks each arriving request at the gate. With a root password in the options, it also refuses to turn authentication
 //! off, and opens the gate: the leader adds root, and turns authentication on. It uses the entries of `raftkv user add` and
-//! `raftkv auth enable`, so older members apply them too.
+//! `raftkv auth enable`.
 
 use std::sync::Arc;
 
 use raftkv_api::access::{AccessChange, AccessMode, Caller, NewUser, Privilege, Secret};
 use raftkv_api::{CommandKind, Error, ErrorCode, Handling, Instruction, Request, Routine};
 use raftkv_auth::{Access, ROOT, secrets};
-use raftkv_base::limits::ACCESS_LEVEL;
 use raftkv_base::{LogIndex, Term};
 use raftkv_health::Problem;
 
-use crate::cluster::levels::{level_in_log, why_below_level};
 use crate::context::TurnContext;
 use crate::effects::{Effects, Recipient};
 
@@ -100,16 +98,6 @@ impl LoginGate {
         if (is_about_node || self.root_password.is_some()) && !is_checked {
             turn.state.shared().served.check_gate(turn.state.store().view(), caller)?;
         }
-        // The entry would name its caller, which members below this level can't read.
-        if request.is_write()
-            && handling != Handling::ChangeMembers
-            && !caller.is_anonymous()
-            && turn.cluster.level() < ACCESS_LEVEL
-        {
-            let message =
-                format!("node {} does not know yet whether all members support users; try again", turn.cluster.id());
-            return Err(Error::new(ErrorCode::NoLeader, message));
-        }
         Ok(())
     }
 
@@ -117,7 +105,7 @@ impl LoginGate {
     pub fn tick(&mut self, turn: &mut TurnContext, effects: &mut Effects) {
         let served = &turn.state.shared().served;
         let Some(password) = self.root_password.as_ref().filter(|_| served.is_gate_closed()) else { return };
-        if !turn.state.has_applied_own_entry(&turn.cluster) || level_in_log(&turn.cluster) < ACCESS_LEVEL {
+        if !turn.state.has_applied_own_entry(&turn.cluster) {
             return;
         }
         let (term, _) = turn.cluster.raft().term_and_leader();
@@ -141,7 +129,7 @@ impl LoginGate {
             return None;
         }
         let leads = turn.state.has_applied_own_entry(&turn.cluster);
-        Some(Problem::AuthenticationPending { leads, below_level: why_below_level(&turn.cluster, ACCESS_LEVEL) })
+        Some(Problem::AuthenticationPending { leads })
     }
 }
 

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raftkv_api::{Error, ErrorCode, MemberRequest, Outcome, Reply};
-use raftkv_base::limits::CHANGE_METADATA_LEVEL;
 use raftkv_base::{Moment, NodeId};
 use raftkv_interthread::events::{RedisMark, ToNet};
 
@@ -65,18 +64,10 @@ impl NodeRequests {
         effects: &mut Effects,
     ) {
         let cluster = &turn.cluster;
-        // A restarted node applies no level before there is a leader, so the member's announcement counts, too.
-        let has_announced = cluster.levels().announced_by(to) >= Some(CHANGE_METADATA_LEVEL);
-        let knows_all_questions = has_announced || cluster.level() >= CHANGE_METADATA_LEVEL;
-        // An older version takes the question for its load as one for its status.
-        let is_known_to_all = matches!(question, MemberRequest::Status | MemberRequest::Load { .. });
         let refusal = match cluster.peers().get(&to) {
             None => Some((ErrorCode::BadArguments, format!("node {to} is no other member of this cluster"))),
             Some(_) if cluster.peers().has_no_link(to) => {
                 Some((ErrorCode::Timeout, format!("node {} has no link to node {to}", cluster.id())))
-            }
-            Some(_) if !is_known_to_all && !knows_all_questions => {
-                Some((ErrorCode::UpgradeNeeded, "some members run an older version".to_string()))
             }
             Some(_) => None,
         };

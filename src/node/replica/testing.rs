@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_api::{Envelope, IfNotLeading, Operation, Request};
-use raftkv_base::limits::{PEER_PROTOCOL_LEVEL, PROMISE_MAX, SNAPSHOTS_LEVEL};
+use raftkv_base::limits::{LEVEL_FLOOR, PEER_PROTOCOL_LEVEL, PROMISE_MAX};
 use raftkv_base::{
     ClusterId, Entry, EntryKind, HardState, InstanceId, LogIndex, Member, Members, Moment, NodeId, PersistSeq, Role,
     Term, limits,
@@ -55,9 +55,9 @@ pub fn get() -> Request {
     Request::Get { key: "k".into(), revision: None }
 }
 
-/// The link to a peer of an earlier version is up, so the leader appends no entry with a new feature level.
+/// The link to a peer is up. The peer agrees only to the floor, so the leader appends no entry with a higher feature level.
 pub fn link_up(peer: u32) -> FromNet {
-    link_up_with(peer, SNAPSHOTS_LEVEL - 1, 0)
+    link_up_with(peer, LEVEL_FLOOR, 0)
 }
 
 /// The link to a peer that belongs to no cluster yet is up.
@@ -244,8 +244,20 @@ impl Rig {
         self.on_net(FromNet::Request { origin, request, if_not_leading, delivered_at: Moment::ZERO })
     }
 
-    /// Nodes 2 and 3 elect this node in term 2, and its first entry, entry 2, is committed.
+    /// Gives the state the floor without an entry, so that a leader need not append one.
+    pub fn assume_floor(&mut self) {
+        self.replica.turn.cluster.levels_mut().on_applied(LEVEL_FLOOR);
+        self.shared.served.write().store.on_level(LEVEL_FLOOR);
+    }
+
+    /// Nodes 2 and 3 elect this node in term 2, and its first entry, entry 2, is committed. The cluster is at the floor.
     pub fn lead(&mut self) {
+        self.assume_floor();
+        self.lead_below_floor();
+    }
+
+    /// Like [`Rig::lead`], in a new cluster.
+    pub fn lead_below_floor(&mut self) {
         self.win([(2, false), (3, false)]);
         for voter in [2, 3] {
             self.receive(voter, 2, Body::AppendAccepted { matched: LogIndex(2), round: 0 });

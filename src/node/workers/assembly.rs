@@ -68,8 +68,7 @@ pub struct ReplicaSettings {
     pub retires_ids: bool,
     pub auto_rejoin: bool,
     pub rejoin_silence: Duration,
-    /// `None`: the node takes no part in the placement of the leader, like an older version.
-    pub leader_priority: Option<u32>,
+    pub leader_priority: u32,
     /// A node that is alone waits this long for signs of another cluster, before it leads.
     pub peers_awaited: Duration,
 
@@ -158,7 +157,7 @@ fn build_replica(
         state,
         shared: Arc::clone(shared),
     };
-    let mut replica = Replica::new(config, recovered, now)
+    let replica = Replica::new(config, recovered, now)
         .holding(settings.hold)
         .dated_by(settings.wall_clock)
         .limited(settings.data_bytes_max)
@@ -170,10 +169,8 @@ fn build_replica(
         .rejoining(settings.auto_rejoin)
         .replacing_directories_after(settings.rejoin_silence)
         .awaiting_peers(now + settings.peers_awaited)
+        .placing_leader(settings.leader_priority)
         .guarded(settings.access);
-    if let Some(priority) = settings.leader_priority {
-        replica = replica.placing_leader(priority);
-    }
     match settings.logins {
         RequiredLogins::Never => replica,
         RequiredLogins::WhileNew => replica.hiding_while_new(),

@@ -8,7 +8,7 @@
 
 use raftkv_api::{ErrorCode, Instruction, RoutineResult};
 use raftkv_base::Revision;
-use raftkv_kv::{RevisionError, View};
+use raftkv_kv::View;
 
 use crate::access::ReadNeeds;
 use crate::messages::etcdserverpb::{CompactionRequest, CompactionResponse};
@@ -24,25 +24,7 @@ pub(crate) fn compact(cx: &mut Context<'_>) -> StepResult {
     let request: CompactionRequest = take_request(cx)?;
     let negative = |_| CallError::from_code(ErrorCode::RevisionCompacted, "no revision is negative");
     let wanted = Revision(request.revision.try_into().map_err(negative)?);
-    ask(Instruction::Compact(wanted).into(), move |answer, cx| match answer {
-        Err(error) if error.code == ErrorCode::UpgradeNeeded => compact_without_mark(wanted),
-        answer => trim(wanted.prev(), routine_result(answer)?, cx),
-    })
-}
-
-/// Compacts in a cluster with older members, which can't mark a revision as compacted. The call gets the oldest and the
-/// newest revision from an empty routine (a program for the store). The call then checks `asked` against these
-/// revisions, and trims the history.
-fn compact_without_mark(asked: Revision) -> StepResult {
-    run_routine(Instruction::nothing(), move |latest, cx| {
-        if asked > latest.revision {
-            return Err(RevisionError::Future { asked, current: latest.revision }.into());
-        }
-        if latest.oldest > Revision::ZERO && asked <= latest.oldest.next() {
-            return Err(RevisionError::Compacted { asked, oldest: latest.oldest.next() }.into());
-        }
-        trim(asked.prev(), latest, cx)
-    })
+    run_routine(Instruction::Compact(wanted), move |latest, cx| trim(wanted.prev(), latest, cx))
 }
 
 /// Trims until the history begins at `oldest`, and then responds. `latest` is the result of the call's last routine.

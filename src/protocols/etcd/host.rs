@@ -95,8 +95,6 @@ pub trait CallHost {
     fn known_revision(&self) -> Revision;
     /// Raises [`CallHost::known_revision`] to `revision`.
     fn note_revision(&self, revision: Revision);
-    /// An upper bound of the cluster's feature level. It is exact once this node has caught up.
-    fn level_at_most(&self) -> u32;
     /// The index in which a Watch stream registers its ranges.
     fn watch_index(&self) -> WatchIndex;
 

@@ -13,7 +13,7 @@
 
 use bytes::Bytes;
 use prost::Message;
-use raftkv_api::{Action, Condition, ErrorCode, Instruction, Outcome, Transaction};
+use raftkv_api::{ErrorCode, Instruction, Outcome};
 use raftkv_base::Revision;
 use raftkv_base::limits::VALUE_BYTES_MAX;
 use raftkv_interthread::users::starting::ask_for_prefixes;
@@ -360,7 +360,6 @@ fn begin_revisions(precondition: Precondition, has_leader: bool, handler: Handle
             cx.node.note_revision(result.revision);
             handler(cx)
         }
-        Err(error) if error.code == ErrorCode::UpgradeNeeded => write_empty_revision(handler),
         // A full cluster refuses this write, but must still serve reads and deletes.
         Err(error) if error.code == ErrorCode::NoSpace => handler(cx),
         Err(error) if precondition == Precondition::Store => Err(error.into()),
@@ -368,15 +367,6 @@ fn begin_revisions(precondition: Precondition, has_leader: bool, handler: Handle
         // A method that needs only a header also works with revision 0.
         _ => handler(cx),
     })
-}
-
-/// Moves the store to revision 1 in a cluster with older members, which don't know `BeginRevisions`. A transaction that
-/// puts and deletes one key has the same effect as that instruction.
-fn write_empty_revision(handler: Handler) -> StepResult {
-    const KEY: &str = "\0revision";
-    let transaction =
-        Transaction::new().when(Condition::absent(KEY)).then(Action::put(KEY, "")).then(Action::delete(KEY));
-    ask(transaction.into(), move |_, cx| handler(cx))
 }
 
 /// Takes the only request of a call from its inbox, and checks its size.

@@ -16,8 +16,6 @@ pub trait PlanHost {
     /// The time of day, for the commands that name a date.
     fn unix_ms(&self) -> i64;
     fn random_below(&self, bound: usize) -> usize;
-    /// All members can read this feature level.
-    fn level(&self) -> u32;
     /// Notes that a scan goes on with `key`. `previous` is the scan's last cursor.
     fn keep_cursor(&self, cursor: Cursor, key: &[u8], previous: Cursor);
     fn key_of_cursor(&self, cursor: Cursor) -> Option<Bytes>;
@@ -41,8 +39,6 @@ pub trait RespHost: PlanHost + fmt::Debug + Send + Sync {
     fn add_client(&self) -> i64;
     fn remove_client(&self);
     fn cluster_name(&self) -> &str;
-    /// The applied feature level. [`PlanHost::level`] may be too high until the node has caught up.
-    fn level_at_least(&self) -> u32;
     fn script(&self, name: &[u8]) -> Option<Bytes>;
     fn keep_script(&self, name: String, source: Bytes);
     fn forget_scripts(&self);
@@ -122,10 +118,6 @@ impl PlanHost for UserHost {
 
     fn random_below(&self, bound: usize) -> usize {
         self.node.random_below(bound)
-    }
-
-    fn level(&self) -> u32 {
-        self.node.level()
     }
 
     fn keep_cursor(&self, cursor: Cursor, key: &[u8], previous: Cursor) {

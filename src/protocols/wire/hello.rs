@@ -91,7 +91,7 @@ pub struct HelloReply {
     pub removed_at: LogIndex,
     /// The data directory that has the refused node's id since that entry.
     pub replaced_by: Option<InstanceId>,
-    /// Whether the refusal is about two processes with the refused node's id. `None` in a welcome, and from an older node.
+    /// Whether the refusal is about two processes with the refused node's id. `None` in a welcome.
     pub is_duplicate_id: Option<bool>,
 }
 
@@ -106,7 +106,7 @@ pub struct ClusterReport {
     pub reaches_majority: bool,
     /// The cluster comes from a restore or a recovery.
     pub follows_restore: bool,
-    /// The feature level that the node has applied. Version 0.3.1 sends 0.
+    /// The feature level that the node has applied. A node of 0.3.5 reads it before it joins.
     pub level: u32,
 }
 
@@ -261,8 +261,8 @@ mod tests {
 
     #[test]
     fn an_older_node_reads_the_level_of_a_hold_as_the_level_of_the_program() {
-        let from = Identity { level: 20, hold: "0.3.1".parse().ok(), ..testing::hello(&mut Random::new(1)).from };
-        assert_eq!(identity_to_proto(&from).level, 16);
+        let from = Identity { level: 22, hold: "0.3.4".parse().ok(), ..testing::hello(&mut Random::new(1)).from };
+        assert_eq!(identity_to_proto(&from).level, 20);
     }
 
     #[test]

@@ -49,7 +49,7 @@ pub use directory::address_file::AddressRecord;
 pub use directory::conflict_file::has_conflict_file;
 pub use directory::data_dir::{DataDir, Wanted, random_u128};
 pub use directory::etcd_directory::{
-    LOG_FENCE, Layout, TakeoverDirectory, fence_log, is_etcd_log_file, is_fenced_against_etcd, node_folder, relocate,
+    LOG_FENCE, TakeoverDirectory, fence_log, is_etcd_log_file, is_fenced_against_etcd, node_folder, relocate,
 };
 pub use directory::identity::Identity;
 pub use directory::inspect::{

@@ -100,8 +100,8 @@ fn one_survivor_becomes_a_cluster_that_other_nodes_join() {
 
 #[test]
 fn the_printed_commands_keep_a_hold() {
-    // The data don't show a hold at a release of the newest level, so only the command's variable names it.
-    for (release, variable, format) in [("0.3.1", "", 14), ("0.3.2", "", 17), ("0.3.3", "0.3.3", 18)] {
+    // The data show only the oldest release of their level. The command's variable names a later one.
+    for (release, variable, format) in [("0.3.3", "", 18), ("0.3.4", "0.3.4", 18), ("0.3.5", "", 19)] {
         let mut site = Site::prepare(2);
         site.cluster.hold_at(2, release);
         let mut site = site.start(&[]);

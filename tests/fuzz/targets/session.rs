@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 use raftkv::api::{Leader, Outcome, Reply, Request, Written};
-use raftkv::base::limits::WRITE_GROUPS_LEVEL;
 use raftkv::base::{CloseReason, NodeId, Operation, Random, Revision};
 use raftkv::net::{Admission, NetLimits, OtherSide, PendingRequest, RequestPipeline};
 use raftkv::wire::Hello;
@@ -38,10 +37,10 @@ struct Heard {
 pub fn session(bytes: &[u8]) -> bool {
     let Some((seed, said)) = bytes.split_first() else { return false };
     let mut random = Random::new(u64::from(*seed));
-    // The second run joins writes, which must change no answer either.
-    let whole = converse(said, 0, &mut |choice, left| if let Choice::Bytes = choice { left } else { 0 });
+    // The pieces also decide which writes form a group, which must change no answer either.
+    let whole = converse(said, &mut |choice, left| if let Choice::Bytes = choice { left } else { 0 });
     let longest = 1 + random.below(40);
-    let pieces = converse(said, WRITE_GROUPS_LEVEL, &mut |choice, left| match choice {
+    let pieces = converse(said, &mut |choice, left| match choice {
         Choice::Bytes => (1 + random.below(longest) as usize).min(left),
         Choice::Answer => random.below(left as u64) as usize,
     });
@@ -66,10 +65,9 @@ enum Choice {
     Answer,
 }
 
-fn converse(said: &[u8], level: u32, choose: &mut dyn FnMut(Choice, usize) -> usize) -> Heard {
+fn converse(said: &[u8], choose: &mut dyn FnMut(Choice, usize) -> usize) -> Heard {
     let mut pipeline =
         RequestPipeline::new(ANSWERING, Arc::new(limits()), raftkv::net::resp_host(Default::default(), || 0), 0);
-    pipeline.set_feature_level(level);
     let mut admission = Admission::new(REQUESTS_MAX, Default::default());
     let (mut asked, mut output) = (Vec::new(), Vec::new());
     let (mut unsaid, mut has_ended) = (said, false);

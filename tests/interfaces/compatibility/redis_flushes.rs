@@ -70,16 +70,12 @@ fn reads_deletes_and_leases_of_other_protocols_bar_no_flush() {
 }
 
 #[test]
-fn a_restart_a_snapshot_and_a_restore_keep_the_origin_of_the_keys() {
-    let interruptions: [fn(&mut Site); 3] = [
+fn a_restart_and_a_snapshot_keep_the_origin_of_the_keys() {
+    let interruptions: [fn(&mut Site); 2] = [
         |site| site.cluster.kill(1),
         |site| {
             site.succeed("raftkv snapshot");
             site.cluster.kill(1);
-        },
-        |site| {
-            back_up(&site.cluster);
-            restore(&mut site.cluster);
         },
     ];
     for interrupt in interruptions {
@@ -94,6 +90,19 @@ fn a_restart_a_snapshot_and_a_restore_keep_the_origin_of_the_keys() {
             Redis::to(&site.cluster.address(1)).expect("FLUSHDB", if is_shared { REFUSAL } else { "+OK" });
         }
     }
+}
+
+/// A backup omits the origin of the keys, because the previous release would refuse it.
+#[test]
+fn a_restored_store_refuses_a_flush_until_database_0_is_empty() {
+    let mut cluster = Processes::start(1);
+    Redis::to(&cluster.address(1)).expect("SET page cached", "+OK");
+    back_up(&cluster);
+    restore(&mut cluster);
+    let mut redis = Redis::to(&cluster.address(1));
+    assert_refuses(&mut redis);
+    redis.expect("DEL page", ":1");
+    assert_flushes(&mut redis);
 }
 
 #[test]

@@ -19,7 +19,7 @@ const MARKUP: &str = "<img src=x onerror=alert(1)>";
 #[test]
 fn the_overview_shows_backups_charts_clients_and_failures() {
     require!("chromedriver", "curl");
-    let mut site = Site::prepare(3).start(&["--slow-ms", "0", "--compatible-with", "0.3.2"]);
+    let mut site = Site::prepare(3).start(&["--slow-ms", "0", "--compatible-with", "0.3.5"]);
     let leader = site.cluster.leader();
     let follower = leader % 3 + 1;
     let browser = Browser::open(&format!("http://{}/", site.http(follower)), &site.path("profile"));
@@ -36,7 +36,7 @@ fn the_overview_shows_backups_charts_clients_and_failures() {
     browser.shows("#problems", "The quota of listed is full: 1 of 1 keys");
     browser.shows("#problems", "raftkv quota change listed --keys 2");
     browser.shows("#facts", "of 64.0 MiB");
-    browser.shows("#facts > :last-child", "upgrade held at 0.3.2");
+    browser.shows("#facts > :last-child", "upgrade held at 0.3.5");
 
     site.cluster.kill(leader);
     let successor = site.cluster.leader();
@@ -64,7 +64,7 @@ impl Drop for ContinuousBackup {
 fn see_the_backups(browser: &Browser, site: &Site) {
     browser.at_both_widths(|| browser.shows("#notices", "No node reports a backup"));
     browser.shows("#state", "Healthy");
-    browser.shows("#notices", "upgrade hold: 0.3.2");
+    browser.shows("#notices", "upgrade hold: 0.3.5");
     site.succeed("raftkv backup first.backup --timeout-ms 60000; mkdir changes");
     browser.at_both_widths(|| {
         browser.shows("#facts > :nth-last-child(3)", " ago");

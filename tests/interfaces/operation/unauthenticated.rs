@@ -7,6 +7,7 @@ use std::os::unix::net::UnixStream;
 use std::process::Command;
 
 use bytes::BytesMut;
+use raftkv::base::limits::{PEER_PROTOCOL_LEVEL, PEER_PROTOCOL_LEVEL_MIN};
 use raftkv::base::{ClusterId, InstanceId, LogIndex};
 use raftkv::wire::{self, Hello, HelloReply, Identity};
 use socket2::{Domain, Socket, Type};
@@ -22,8 +23,8 @@ fn greet_as_node_2(mut stream: impl Read + Write, cluster: Option<ClusterId>) ->
         hold: None,
         http_url: String::new(),
         id: id(2),
-        level: 7,
-        level_min: 1,
+        level: PEER_PROTOCOL_LEVEL,
+        level_min: PEER_PROTOCOL_LEVEL_MIN,
         cluster_name: "raftkv".into(),
         cluster,
         instance: InstanceId(2),

@@ -8,27 +8,25 @@ use crate::common::{old_program, old_release};
 const HOLD: &str = "RAFTKV_NODE_COMPATIBLE_WITH";
 
 #[test]
-fn a_hold_at_0_3_1_refuses_a_new_cluster() {
+fn a_new_cluster_keeps_its_hold() {
     let mut member = Member::new("one");
-    let log = member.variable(HOLD, "0.3.1").refusal();
-    assert!(log.contains("RAFTKV_NODE_COMPATIBLE_WITH=0.3.1 rules out a new cluster"), "{log}");
-    member.variable(HOLD, "0.3.2").start();
-    member.wait_for_log("feature level 19");
+    member.variable(HOLD, "0.3.5").start();
+    member.wait_for_log("feature level 21");
 }
 
 #[test]
-fn a_hold_at_0_3_1_leaves_the_data_to_etcd_and_a_later_hold_outlasts_the_takeover() {
+fn a_hold_below_the_floor_leaves_the_data_to_etcd_and_a_later_hold_outlasts_the_takeover() {
     if lacks_etcd() {
         return;
     }
     let mut member = stopped_etcd(&[]);
-    let log = member.variable(HOLD, "0.3.1").refusal();
-    assert!(log.contains("RAFTKV_NODE_COMPATIBLE_WITH=0.3.1 rules out a takeover"), "{log}");
+    let log = member.variable(HOLD, "0.3.2").refusal();
+    assert!(log.contains("remove the hold, or name one of"), "{log}");
     as_etcd(&mut member).start();
     member.stop();
 
-    as_raftkv(&mut member).variable(HOLD, "0.3.2").start();
-    member.wait_for_log("feature level 19");
+    as_raftkv(&mut member).variable(HOLD, "0.3.5").start();
+    member.wait_for_log("feature level 21");
     member.stop();
     member.variable(HOLD, "").start();
     wait_for_newest_level(&mut member);
@@ -43,7 +41,7 @@ fn as_old_raftkv(member: &mut Member) -> &mut Member {
     member
 }
 
-/// Restarts the members in turn, and writes through each. A clean stop would move the files of a finished upgrade.
+/// Restarts the members in turn, and writes through each.
 fn restart_each(all: &mut [Member], round: &str, choose_program: fn(&mut Member) -> &mut Member) {
     for member in all {
         member.stop();
@@ -59,7 +57,6 @@ fn held_members_return_to_the_old_version() {
     all.iter_mut().for_each(|member| _ = as_old_raftkv(member).variable(HOLD, old_release()));
     start_all(&mut all);
     restart_each(&mut all, "there", as_raftkv);
-    // Without the hold, the order of these two puts would need a newer entry.
     shell(
         &all[0],
         &format!("printf '\\nput txn/b 1\\nput txn/a 1\\n\\n\\n' | etcdctl --endpoints {} txn", all[0].client_url),
@@ -73,14 +70,9 @@ fn held_members_return_to_the_old_version() {
 #[ignore = "needs a program of an old version: see tools/release/upgrade"]
 fn the_old_version_opens_a_held_takeover() {
     let mut member = stopped_etcd(&[]);
-    member.variable(HOLD, old_release());
-    if old_release() == "0.3.1" {
-        assert!(member.refusal().contains("rules out a takeover"));
-    } else {
-        member.start();
-        put(&member, "old");
-        member.stop();
-    }
+    member.variable(HOLD, old_release()).start();
+    put(&member, "old");
+    member.stop();
     as_old_raftkv(&mut member).start();
     assert_eq!(keys(&member), ["old"]);
 }

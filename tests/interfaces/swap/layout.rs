@@ -5,8 +5,8 @@ use std::process::Command;
 use raftkv::base::limits::PEER_PROTOCOL_LEVEL;
 
 use super::programs::{
-    UNDO_TAKEOVER, as_etcd, as_raftkv, assert_earlier_programs_fail, commands_in, content, lacks_etcd, lacks_strace,
-    put, shell, spawn_until_call, start_etcd, start_raftkv, stop_all,
+    UNDO_TAKEOVER, as_etcd, as_raftkv, assert_etcd_fails, commands_in, content, lacks_etcd, lacks_strace, put, shell,
+    spawn_until_call, start_etcd, start_raftkv, stop_all,
 };
 use super::{Member, READY, initial_cluster, members};
 use crate::common::{RAFTKV, eventually};
@@ -52,8 +52,8 @@ fn succeeds(member: &Member, script: &str) -> bool {
 
 /// Tries the member's own flags, and an empty `--wal-dir`.
 fn assert_is_fenced(member: &mut Member) {
-    assert_earlier_programs_fail(member);
-    assert_earlier_programs_fail(member.flag("--wal-dir=empty"));
+    assert_etcd_fails(member);
+    assert_etcd_fails(member.flag("--wal-dir=empty"));
     member.flags.pop();
 }
 
@@ -245,7 +245,7 @@ fn the_flat_layout_moves_into_member_whatever_step_is_interrupted() {
     shell(&member, FLATTEN);
     shell(&member, &format!("{RAFTKV} inspect data | grep -q 'no damage'"));
     let kills = kill_at_each_step(&mut member, |member| {
-        assert_earlier_programs_fail(member);
+        assert_etcd_fails(member);
         if member.data_dir().join("member").exists() {
             shell(member, "mv data killed; mkdir data; cp -a --sparse=always killed/member data");
             member.spawn();

@@ -7,7 +7,7 @@ use raftkv::api::routine::LISTED_LEASES_MAX;
 use raftkv::api::{Action, ErrorCode, KeyRange, Lifetime, Request, Transaction};
 use raftkv::backup::ImageReader;
 use raftkv::base::access::{AccessMode, Permission};
-use raftkv::base::limits::{EXPIRED_KEYS_MAX, MANY_LEASES_LEVEL, PEER_PROTOCOL_LEVEL, TRANSACTION_KEYS_MAX};
+use raftkv::base::limits::{EXPIRED_KEYS_MAX, LEVEL_FLOOR, PEER_PROTOCOL_LEVEL, TRANSACTION_KEYS_MAX};
 use raftkv::base::{Instruction, LeaseId};
 use raftkv::client::Client;
 use raftkv_etcd::messages::etcdserverpb::compare::{CompareResult, CompareTarget};
@@ -92,7 +92,7 @@ fn more_leases_than_one_answer_holds_are_listed_and_saved() {
     site.succeed(&format!("ETCDCTL_API=3 etcdctl --endpoints {} snapshot save etcd.db", site.http(1)));
     site.succeed("raftkv backup own.backup");
     let backup = ImageReader::open(std::fs::File::open(site.path("own.backup")).unwrap()).unwrap();
-    assert!(backup.about().level >= MANY_LEASES_LEVEL, "an older program must refuse it");
+    assert_eq!(backup.about().level, LEVEL_FLOOR, "the previous release must restore it");
 }
 
 #[test]

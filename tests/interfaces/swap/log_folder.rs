@@ -2,7 +2,7 @@
 
 use super::Member;
 use super::layout::{FLATTEN, keys, restore, stopped_etcd};
-use super::programs::{as_etcd, as_raftkv, assert_earlier_programs_fail, commands_in, lacks_etcd, put, shell};
+use super::programs::{as_etcd, as_raftkv, assert_etcd_fails, commands_in, lacks_etcd, put, shell};
 
 const FENCE: &str = "volume/ffffffffffffffff-0000000000000000.wal";
 
@@ -31,7 +31,7 @@ fn the_way_back_fails_on_the_old_log_and_keeps_all_writes_with_the_restored_log(
         shell(&member, "mv data aside");
         restore(&member, "data");
         if wal_dir == "volume" {
-            assert_earlier_programs_fail(&mut member);
+            assert_etcd_fails(&mut member);
             assert!(member.refusal().contains("from before an earlier takeover"));
         }
         replace_log_as_the_manual_says(&member, wal_dir);
@@ -50,7 +50,7 @@ fn a_wiped_member_ignores_its_fenced_log() {
     }
     let mut member = taken_over("volume");
     shell(&member, "rm -r data/member");
-    assert_earlier_programs_fail(&mut member);
+    assert_etcd_fails(&mut member);
     shell(&member, "rm -rf data/member");
     member.start();
     assert!(keys(&member).is_empty());

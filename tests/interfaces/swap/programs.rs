@@ -67,8 +67,7 @@ pub fn commands_in(page: &str, word: &str) -> &'static str {
 /// The manual's script that undoes an interrupted takeover. Its argument is the directory of `--wal-dir`.
 pub const UNDO_TAKEOVER: &str = include_str!("../../../src/manual/examples/undo-takeover.sh");
 
-/// Also tries raftkv 0.3.1, if the variable `RAFTKV_0_3_1` names it.
-pub fn assert_earlier_programs_fail(member: &mut Member) {
+pub fn assert_etcd_fails(member: &mut Member) {
     let log = as_etcd(member).refusal();
     let fences = [
         "failed to create snapshot directory",
@@ -78,19 +77,6 @@ pub fn assert_earlier_programs_fail(member: &mut Member) {
     ];
     let mut last_lines = log.lines().rev().take(3);
     assert!(fences.iter().any(|fence| log.contains(fence)) || last_lines.any(|line| line.contains(LOG_FENCE)), "{log}");
-    // The old program ignores this temporary fence. A takeover by it is safe until the next step.
-    let is_only_temporary = member.data_dir().join("proxy").is_file() && member.data_dir().join("member/snap").is_dir();
-    if let Some(program) = std::env::var_os("RAFTKV_0_3_1").filter(|_| !is_only_temporary) {
-        member.program = member.dir().join("etcd-0.3.1");
-        let _ = std::os::unix::fs::symlink(program, &member.program);
-        let log = member.refusal();
-        assert!(
-            ["member/snap", LOG_FENCE, "holds both", "holds no log", "format version"]
-                .iter()
-                .any(|why| log.contains(why)),
-            "{log}"
-        );
-    }
     as_raftkv(member);
 }
 

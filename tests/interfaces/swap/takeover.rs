@@ -7,8 +7,8 @@ use std::process::Command;
 
 use super::layout::wait_for_newest_level;
 use super::programs::{
-    UNDO_TAKEOVER, as_etcd, as_raftkv, assert_earlier_programs_fail, content, lacks_etcd, lacks_strace, put, run,
-    shell, spawn_until_call, spawn_with_fault_at, start_etcd, start_raftkv, stop_all,
+    UNDO_TAKEOVER, as_etcd, as_raftkv, assert_etcd_fails, content, lacks_etcd, lacks_strace, put, run, shell,
+    spawn_until_call, spawn_with_fault_at, start_etcd, start_raftkv, stop_all,
 };
 use super::{Member, initial_cluster, members, start_all, tls};
 use crate::common::{RAFTKV, eventually, require};
@@ -87,7 +87,7 @@ fn three_members_keep_their_revisions_leases_and_users() {
     assert_eq!(listed(&all[0]).len(), 3);
     assert_eq!(fs::read(all[2].data_dir().join("member/before-raftkv/snap/db")).unwrap(), database);
     stop_all(&mut all);
-    all.iter_mut().for_each(assert_earlier_programs_fail);
+    all.iter_mut().for_each(assert_etcd_fails);
     start_raftkv(&mut all);
     assert_eq!(content(&all[1], &[]).1, before.1);
 }
@@ -215,7 +215,7 @@ fn learners_and_unstarted_members_stay_and_removed_members_are_gone() {
     assert_eq!(content(&all[2], &[]), content(&all[0], &[]));
     assert!(
         all[2].data_dir().join("member/raftkv/identity").is_file(),
-        "a member that has never started holds no feature level back, so it begins in the folder member"
+        "a member that joins begins in the folder member"
     );
     wait_for_newest_level(&mut all[2]);
 }
@@ -323,7 +323,7 @@ fn a_kill_at_any_step_loses_nothing_and_never_lets_etcd_start_beside_a_node() {
         if data_dir.join("member/snap").is_dir() && !data_dir.join("proxy").exists() {
             assert!(all.iter().all(|member| !has_published(member)), "rename {number}");
         } else {
-            assert_earlier_programs_fail(&mut all[0]);
+            assert_etcd_fails(&mut all[0]);
         }
         as_raftkv(&mut all[0]).spawn();
         all.iter_mut().for_each(Member::wait_until_ready);
@@ -346,7 +346,7 @@ fn etcd_does_not_start_on_a_directory_that_raftkv_has_begun() {
     let mut member = Member::new("one");
     member.start();
     member.stop();
-    assert_earlier_programs_fail(&mut member);
+    assert_etcd_fails(&mut member);
 }
 
 #[test]

@@ -77,7 +77,6 @@ impl Call {
             Err(ErrorCode::OutcomeUnknown) => return Ok(ReplyKind::Unknown),
             Err(ErrorCode::NoSpace) => world.on_no_space(&self.request, self.route.sent_at)?,
             Err(ErrorCode::RateLimited) if has_rate_limit => world.tally.count(Fault::RateLimited),
-            Err(ErrorCode::UpgradeNeeded) => world.tally.count(Fault::ExpiryAfterUpgrade),
             Err(code) if is_about_cluster(code) => {}
             Err(code) if certificate.is_some() && world.is_about_cluster_with_certificate(code) => {}
             _ => {

@@ -11,7 +11,7 @@ use crate::prelude::*;
 /// The answer in `state`, if it names `revision`. `None`: the keep-alive needs an entry.
 fn answer_in(state: &State, id: LeaseId, revision: Revision) -> Option<Answer> {
     let lease = state.lifetimes.live(id);
-    let needs_entry = !state.lifetimes.marks_leases || lease.is_ok_and(|lease| lease.state != CountdownState::Marked);
+    let needs_entry = lease.is_ok_and(|lease| lease.state != CountdownState::Marked);
     (!needs_entry).then(|| lease.map(|lease| Outcome::Lease { revision, result: LeaseResult::Kept { ttl: lease.ttl } }))
 }
 

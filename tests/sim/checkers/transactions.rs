@@ -184,12 +184,8 @@ fn may_come_from_node(request: &Request) -> bool {
             ExtendLeases { .. } | RemoveMarks(_) | RemoveAllMarks | NoteRenewals(_) => true,
             _ => false,
         },
-        Request::Transaction(transaction) => match &transaction.then[..] {
-            // Beside older members, this begins the revisions for etcd's clients.
-            [Action::Put { key, .. }, Action::Delete { .. }] => key == "\0revision",
-            // This gives a node a new entry for its next snapshot.
-            _ => **transaction == Transaction::default(),
-        },
+        // This gives a node a new entry for its next snapshot.
+        Request::Transaction(transaction) => **transaction == Transaction::default(),
         _ => false,
     }
 }

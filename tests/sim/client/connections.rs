@@ -7,7 +7,6 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::{Index, IndexMut};
 
 use bytes::Buf;
-use raftkv_base::limits::ETCD_LEVEL;
 use raftkv_net::network::{Interest, Network as _, Poller, Socket, Token};
 use raftkv_tls::{TlsMode, TlsSession};
 use simulated_sockets::PollId;
@@ -16,9 +15,6 @@ use super::greedy::{GREEDY_ADDRESS, GREEDY_CLIENT};
 use crate::agents::{FIRST_AGENT, FIRST_ETCD_AGENT};
 use crate::network::{HTTP_PORT, Network, NetworkEvent, OWN_PORT};
 use crate::prelude::*;
-
-/// No process listens here.
-const VACANT_PORT: u16 = 9;
 
 /// The input of a client.
 #[derive(Debug)]
@@ -164,7 +160,7 @@ impl World {
     pub fn open_connection_as(&mut self, client: usize, at: usize, certificate: Option<&'static str>) -> u32 {
         let conn = self.conns.all.len() as u32;
         let source = if client == GREEDY_CLIENT { GREEDY_ADDRESS } else { Ipv4Addr::LOCALHOST.into() };
-        let address = SocketAddr::new(self.network.dialing.ip_of(&self.nodes[at].address()), self.port_for(client, at));
+        let address = SocketAddr::new(self.network.dialing.ip_of(&self.nodes[at].address()), self.port_for(client));
         let socket = self.network.client_host(source).connect(address).unwrap();
         let interest = Interest::READABLE | Interest::WRITABLE;
         self.conns.poller.register(socket.descriptor(), Token(conn as usize), interest).unwrap();
@@ -178,17 +174,8 @@ impl World {
         conn
     }
 
-    /// Below [`ETCD_LEVEL`], a node forgets the leases of past versions, which etcd's agents check.
-    fn port_for(&self, client: usize, at: usize) -> u16 {
-        let is_too_old = self.plan.has(Feature::MixedVersions)
-            && self.ports(at).is_none_or(|net| net.shared.served.level() < ETCD_LEVEL);
-        if client < FIRST_AGENT + FIRST_ETCD_AGENT {
-            OWN_PORT
-        } else if is_too_old {
-            VACANT_PORT
-        } else {
-            HTTP_PORT
-        }
+    fn port_for(&self, client: usize) -> u16 {
+        if client < FIRST_AGENT + FIRST_ETCD_AGENT { OWN_PORT } else { HTTP_PORT }
     }
 
     fn begin_tls(&mut self, at: usize, certificate: Option<&'static str>) -> Option<Box<TlsSession>> {

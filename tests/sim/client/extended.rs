@@ -30,7 +30,7 @@ impl World {
             let scan = Box::new(Scan::pairs(KeyRange::prefix("k")));
             return client.random.one_in(3).then_some(Request::Scan { scan, revision: None });
         }
-        // A cluster with an older member refuses most extended requests, and needs plain writes for its log.
+        // Before the history begins, most extended requests would only wait for the floor.
         let percent = if self.checks.model.has_history() { 60 } else { 15 };
         if client.random.below(100) >= percent {
             return None;

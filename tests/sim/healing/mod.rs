@@ -13,7 +13,6 @@
 mod next_steps;
 mod safe_stop;
 
-use raftkv_base::limits::SNAPSHOTS_LEVEL;
 use raftkv_health::ProblemKind;
 use raftkv_health::check::CheckFault;
 
@@ -143,8 +142,7 @@ impl World {
         }
         let allowed = slots.iter().map(|at| self.nodes[*at].program.agreed_level()).min()?;
         let level = self.checks.level;
-        (allowed >= SNAPSHOTS_LEVEL && level < allowed)
-            .then(|| format!("the level is {level}, and all members agree to {allowed}"))
+        (level < allowed).then(|| format!("the level is {level}, and all members agree to {allowed}"))
     }
 
     /// Takes the next step for an older member and for a hold. They are only notices, so the operator first waits for all else.

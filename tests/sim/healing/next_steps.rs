@@ -18,7 +18,7 @@
 //! A stalled rejoin has no step here. The old process has ended, and the other voters are sound, so nothing may stall it.
 
 use raftkv_api::MemberChange;
-use raftkv_base::limits::{CLUSTER_MEMBERS_MAX, MEMBER_CHANGES_LEVEL};
+use raftkv_base::limits::CLUSTER_MEMBERS_MAX;
 use raftkv_health::{DirectoryAdvice, Problem, ProblemKind};
 
 use crate::bounds::STEP_SETTLES_WITHIN;
@@ -113,9 +113,11 @@ impl World {
             NextStep::Replace => {
                 self.tally.count(Fault::NodeReplaced);
                 self.healing.adding.insert(at);
-                self.begin_removal(at);
+                self.healing.removing.insert(at);
             }
-            NextStep::Remove => self.begin_removal(at),
+            NextStep::Remove => {
+                self.healing.removing.insert(at);
+            }
             NextStep::BringDirectoryBack => {
                 self.tally.count(Fault::DirectoryBroughtBack);
                 self.return_seat(at);
@@ -141,16 +143,6 @@ impl World {
         self.kill(at);
         self.upgrade(at);
         self.restart_after(at, MILLI, SECOND);
-    }
-
-    /// An older version refuses the removal, and says that it needs an upgrade.
-    fn begin_removal(&mut self, at: usize) {
-        for other in self.started_members() {
-            if self.nodes[other].program.level < MEMBER_CHANGES_LEVEL {
-                self.restart_with_newest_program(other);
-            }
-        }
-        self.healing.removing.insert(at);
     }
 
     /// Removes the old members, starts a new node in the place of each, and notices when it has joined.

@@ -50,10 +50,6 @@ impl Countdown {
 #[derive(Clone, Default)]
 pub struct Lifetimes {
     pub time_ms: u64,
-    /// Whether the committed feature level lets a keep-alive mark its lease.
-    pub marks_leases: bool,
-    /// Whether the committed feature level lets a lease keep its grace period when a new leader removes its mark.
-    pub keeps_grace: bool,
     pub countdowns: BTreeMap<Mortal, Countdown>,
     /// Each expiring key ends with its owner.
     owners: BTreeMap<Bytes, Mortal>,
@@ -84,8 +80,7 @@ impl Lifetimes {
     /// Returns the time to live.
     pub fn keep_alive(&mut self, id: LeaseId) -> Result<Duration, ErrorCode> {
         let Countdown { ttl, user, .. } = self.live(id)?;
-        let state = if self.marks_leases { CountdownState::Marked } else { CountdownState::Plain };
-        self.countdowns.insert(Mortal::Lease(id), self.starting_now(ttl, state, user));
+        self.countdowns.insert(Mortal::Lease(id), self.starting_now(ttl, CountdownState::Marked, user));
         Ok(ttl)
     }
 
@@ -106,7 +101,7 @@ impl Lifetimes {
         for countdown in self.countdowns.values_mut().filter(|countdown| countdown.state == CountdownState::Marked) {
             countdown.from_ms = self.time_ms;
             countdown.is_inherited = true;
-            countdown.state = if self.keeps_grace { CountdownState::Plain } else { CountdownState::Extended };
+            countdown.state = CountdownState::Plain;
         }
     }
 

@@ -28,7 +28,7 @@ mod versions;
 use std::rc::Rc;
 
 use raftkv_api::{RoutineResult, TransactionResult, Written};
-use raftkv_base::limits::{KEPT_GRACE_LEVEL, MARKED_LEASES_LEVEL, TRANSACTIONS_LEVEL};
+use raftkv_base::limits::TRANSACTIONS_LEVEL;
 
 use self::draft::Draft;
 use self::lifetimes::Lifetimes;
@@ -137,8 +137,6 @@ impl Model {
     }
 
     pub fn on_level(&mut self, level: u32) {
-        self.latest.lifetimes.marks_leases = level >= MARKED_LEASES_LEVEL;
-        self.latest.lifetimes.keeps_grace = level >= KEPT_GRACE_LEVEL;
         if level >= TRANSACTIONS_LEVEL {
             self.latest.trimmed.get_or_insert(self.latest.revision);
         }

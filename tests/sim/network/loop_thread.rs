@@ -7,7 +7,6 @@ use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::os::fd::RawFd;
 
-use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
 use raftkv_interthread::events::{Deliver, FromNet, ReplyAddress};
 use raftkv_net::inspection::{LoopStep, observe_with};
 use raftkv_net::network::OnResolved;
@@ -58,9 +57,8 @@ pub enum Blocked {
 #[derive(Default)]
 pub struct Context {
     pub calls_until_preemption: Option<u64>,
-    /// The feature level of the program in each slot, and of this process.
+    /// The feature level of the program in each slot.
     pub levels: Vec<u32>,
-    pub own_level: u32,
     /// In a run without TLS, these names stand in for the certificates of the clients.
     pub dialing_users: BTreeMap<SocketAddr, &'static str>,
     accepted_users: BTreeMap<RawFd, &'static str>,
@@ -153,11 +151,10 @@ fn on_step(step: LoopStep<'_>) {
         }
         LoopStep::ReadInRound => emit(FromLoop::Counted(Fault::ReadByLoop)),
         LoopStep::ClosedWhileWaiting => emit(FromLoop::Counted(Fault::ClosedWhileWaiting)),
-        // All nodes run today's code. An older program would announce its own level, and would take a hold for the peer's level.
-        LoopStep::HelloReplied(reply) => CONTEXT.with_borrow(|context| {
-            let hold = reply.from.hold.take_if(|_| context.own_level < PEER_PROTOCOL_LEVEL);
-            reply.from.level = hold.map_or(context.levels[slot_of(reply.from.id)], |hold| hold.level);
-        }),
+        // All nodes run today's code. An older program would announce its own level.
+        LoopStep::HelloReplied(reply) => {
+            reply.from.level = CONTEXT.with_borrow(|context| context.levels[slot_of(reply.from.id)]);
+        }
     }
 }
 

@@ -137,7 +137,6 @@ impl World {
         let is_preempted = node.paused_until > self.now || self.random.below(self.plan.ports.turns_per_preemption) == 0;
         scheduled.paused_until = node.paused_until;
         context.calls_until_preemption = is_preempted.then(|| self.random.within(1, 4));
-        context.own_level = node.program.level;
         context.levels.clear();
         context.levels.extend(self.nodes.iter().map(|node| node.program.level));
         let now = node.clock.now(self.now);

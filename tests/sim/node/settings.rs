@@ -2,7 +2,7 @@
 
 use raftkv_api::access::Secret;
 use raftkv_api::release::UpgradeHold;
-use raftkv_base::limits::{CHANGE_METADATA_LEVEL, CLUSTER_MEMBERS_MAX, PROMISE_MAX};
+use raftkv_base::limits::{CLUSTER_MEMBERS_MAX, PROMISE_MAX};
 use raftkv_base::url::{Scheme, Url};
 use raftkv_base::{ClusterId, MemberProfile, OptionNames};
 use raftkv_disk::{DataDir, Pace};
@@ -82,7 +82,7 @@ impl World {
             retires_ids: false,
             auto_rejoin: plan.rejoins.is_some(),
             rejoin_silence: plan.rejoins.map_or(REJOIN_SILENCE_MIN, |rejoins| Duration::from_nanos(rejoins.silence)),
-            leader_priority: (node.program.level >= CHANGE_METADATA_LEVEL).then_some(priority),
+            leader_priority: priority,
             peers_awaited: PEERS_AWAITED,
             access: AccessSettings {
                 secret: Secret::new(seed.to_be_bytes()),

@@ -1,9 +1,6 @@
 //! Adds the settings and the faults that each feature of a seed needs.
 
-use raftkv_base::limits::{
-    MEMBER_CHANGES_LEVEL, PEER_PROTOCOL_LEVEL, PROFILES_LEVEL, REDIS_LEVEL, WINDOW_BYTES_MAX, WINDOW_MESSAGES_MAX,
-    WRITE_LISTS_LEVEL,
-};
+use raftkv_base::limits::{WINDOW_BYTES_MAX, WINDOW_MESSAGES_MAX};
 use raftkv_replica::{AutoCompaction, RetentionPolicy};
 
 use super::swarm::draw_damages;
@@ -161,32 +158,19 @@ impl Plan {
         Plan { first_node_stays, ..self.recurring(Nemesis::Move) }
     }
 
-    /// Some founders begin with an older program. It knows the settings of the other features, but may lack their requests.
+    /// Some founders begin with the previous release.
     fn with_older_versions(self, random: &mut Random) -> Plan {
-        let oldest = if self.features.has_any(&[EtcdQuota, EtcdCompaction, EtcdNames, HeldUpgrade]) {
-            PROFILES_LEVEL
-        } else if self.has(Users) {
-            REDIS_LEVEL
-        } else if self.changes.is_some() {
-            MEMBER_CHANGES_LEVEL - 1
-        } else {
-            WRITE_LISTS_LEVEL
-        };
         let first = random.index(self.founders());
         let mut draw = |at: usize| {
             let is_older = at == first || (at < self.founders() && random.one_in(3));
-            // The first levels differ most from each other.
-            let highest = random.pick(&[oldest + 2, PEER_PROTOCOL_LEVEL - 1]);
-            let level =
-                if is_older { random.within(oldest.into(), highest.into()) as u32 } else { PEER_PROTOCOL_LEVEL };
-            Program { level, hold: None }
+            if is_older { Program::PREVIOUS } else { Program::NEWEST }
         };
         Plan { programs: (0..self.nodes).map(&mut draw).collect(), ..self }
     }
 
     fn with_holds(mut self, random: &mut Random) -> Plan {
         self.programs.resize(self.nodes, Program::NEWEST);
-        let hold = random.pick(&["0.3.1", "0.3.2"]).parse().expect("a hold may name these releases");
+        let hold = random.pick(&["0.3.4", "0.3.5"]).parse().expect("a hold may name these releases");
         let (founders, are_all_held) = (self.founders(), random.one_in(2));
         let newest = self.programs[..founders].iter_mut().filter(|program| **program == Program::NEWEST);
         newest.take(if are_all_held { founders } else { 1 }).for_each(|program| program.hold = Some(hold));

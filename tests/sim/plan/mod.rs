@@ -13,7 +13,7 @@ mod features;
 mod swarm;
 
 use raftkv_api::release::UpgradeHold;
-use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
+use raftkv_base::limits::{PEER_PROTOCOL_LEVEL, PEER_PROTOCOL_LEVEL_MIN};
 use raftkv_raft::LeaderLeaseConfig;
 use raftkv_replica::{HistoryBudget, RetentionPolicy};
 
@@ -195,6 +195,7 @@ pub struct Program {
 
 impl Program {
     pub const NEWEST: Program = Program { level: PEER_PROTOCOL_LEVEL, hold: None };
+    pub const PREVIOUS: Program = Program { level: PEER_PROTOCOL_LEVEL_MIN, hold: None };
 
     /// The highest feature level to which it agrees.
     pub fn agreed_level(self) -> u32 {

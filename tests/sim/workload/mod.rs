@@ -160,7 +160,7 @@ impl<'a> Workload<'a> {
             2..4 => Expected::Value(how, seen.map(|seen| seen.value.clone().into()).unwrap_or_default()),
             4 => Expected::Version(how, seen.map_or(0, |seen| seen.version) + more),
             5 => Expected::Created(how, Revision(seen.map_or(0, |seen| seen.create_revision.0) + more)),
-            6 if self.checks.level >= raftkv_base::limits::NUMBER_CONDITIONS_LEVEL => {
+            6 => {
                 let number = seen.and_then(|seen| String::from_utf8_lossy(&seen.value).parse::<i64>().ok());
                 Expected::Number(how, number.unwrap_or(0).saturating_add_unsigned(more))
             }

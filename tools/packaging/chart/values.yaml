@@ -2,7 +2,7 @@
 
 # Required: the image in your registry, with its tag.
 image: ""
-# An older version, such as "0.3.2". The members then turn on nothing that it can't read, so that you can return to its image.
+# An older version, such as "0.3.5". The members then turn on nothing that it can't read, so that you can return to its image.
 compatibleWith: ""
 # Names of Secrets.
 imagePullSecrets: []
@@ -38,7 +38,7 @@ service:
   # SingleStack, PreferDualStack or RequireDualStack. Empty: the primary IP family of Kubernetes.
   ipFamilyPolicy: ""
   loadBalancerSourceRanges: []
-# "::" serves IPv6 and IPv4. On a kernel without IPv6, an image before 0.3.3 needs 0.0.0.0.
+# "::" serves IPv6 and IPv4.
 listenAddress: "::"
 # Further DNS names by which clients reach the members. The HTTP port accepts them, and cert-manager adds them to the certificates.
 extraHostNames: []

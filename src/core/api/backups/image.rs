@@ -26,7 +26,7 @@ pub struct ImageChunk {
 }
 
 impl ImageChunk {
-    /// In place of the number of a chunk: the client needs the image no longer. An older node refuses this number.
+    /// In place of the number of a chunk: the client needs the image no longer.
     #[doc(hidden)]
     pub const RELEASE: u32 = u32::MAX;
 }

@@ -2,12 +2,11 @@
 //!
 //! The reasons share two error codes, and the released [`Error`] can't gain a field. So a caller that needs the reason sends
 //! [`Request::ChangeMembersWithReason`], and gets [`Outcome::ChangeRefused`] in place of the error. In a frame, that outcome is
-//! the usual error with one more field, which older nodes skip.
+//! the usual error with one more field.
 
-use crate::monitoring::sentences;
 use crate::{Error, ErrorCode, Outcome, ReplyResult, Request};
 
-/// Frames carry these numbers, so they never change. `Display` writes the phrase by which older nodes recognize the reason.
+/// Frames carry these numbers, so they never change. `Display` writes the reason's phrase for a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeRefusal {
     Changing = 1,
@@ -67,10 +66,9 @@ impl RefusedChange {
         RefusedChange { error: Error::new(ErrorCode::BadArguments, message), reason: None }
     }
 
-    /// Takes an error that has arrived without a reason. It may come from an older node, whose sentence names the reason.
+    /// Takes an error that has arrived without a reason.
     pub fn from_plain_error(error: Error) -> RefusedChange {
-        let reason = sentences::change_refusal(&error.message).filter(|_| ChangeRefusal::refines(error.code));
-        RefusedChange { error, reason }
+        RefusedChange { error, reason: None }
     }
 
     /// The result in the form that `request` asks for.
@@ -87,14 +85,11 @@ impl RefusedChange {
 mod tests {
     use prost::Message;
 
-    use super::ChangeRefusal::{OnlyVoter, UrlTaken};
     use super::*;
-    use crate::protobuf::convert::{reply_from_proto, reply_to_proto, request_to_proto};
-    use crate::protobuf::generated::{ClientResponse, client_request};
+    use crate::protobuf::convert::{reply_from_proto, reply_to_proto};
+    use crate::protobuf::generated::ClientResponse;
     use crate::testing::node;
-    use crate::{IfNotLeading, MemberChange, Reply};
-
-    const RELEASED_SENTENCE: &str = "node 1 is the only voter, and a cluster needs one";
+    use crate::{MemberChange, Reply};
 
     fn request() -> Request {
         Request::ChangeMembersWithReason { change: MemberChange::Remove { id: node(1) }, force: false }
@@ -111,21 +106,6 @@ mod tests {
         }
     }
 
-    /// The fields of an error in the released versions.
-    #[derive(PartialEq, Message)]
-    struct OldResponse {
-        #[prost(bool, tag = "1")]
-        success: bool,
-        #[prost(string, tag = "3")]
-        error: String,
-        #[prost(uint32, tag = "18")]
-        error_code: u32,
-    }
-
-    fn old_response(code: ErrorCode) -> OldResponse {
-        OldResponse { success: false, error: RELEASED_SENTENCE.into(), error_code: code as u32 }
-    }
-
     #[test]
     fn a_reworded_sentence_keeps_its_reason() {
         for reason in ChangeRefusal::ALL {
@@ -135,37 +115,9 @@ mod tests {
     }
 
     #[test]
-    fn a_phrase_decides_nothing_beside_a_code() {
-        assert_eq!(received(&sent(RefusedChange::new(UrlTaken, RELEASED_SENTENCE.into()))).reason, Some(UrlTaken));
-        assert_eq!(received(&sent(RefusedChange::other(RELEASED_SENTENCE.into()))).reason, None);
-    }
-
-    #[test]
-    fn the_sentence_of_an_older_node_names_the_reason() {
-        assert_eq!(received(&old_response(ErrorCode::BadArguments)).reason, Some(OnlyVoter));
-        assert_eq!(received(&old_response(ErrorCode::PermissionDenied)).reason, None);
-    }
-
-    #[test]
     fn an_unknown_code_keeps_the_error_and_names_no_reason() {
-        let refused = RefusedChange::other(RELEASED_SENTENCE.into());
+        let refused = RefusedChange::other("a new reason".into());
         assert_eq!(received(&ClientResponse { change_refusal: Some(999), ..sent(refused.clone()) }), refused);
-    }
-
-    #[test]
-    fn an_older_node_skips_both_new_fields() {
-        let bytes = sent(RefusedChange::new(OnlyVoter, RELEASED_SENTENCE.into())).encode_to_vec();
-        assert_eq!(OldResponse::decode(&bytes[..]), Ok(old_response(ErrorCode::BadArguments)));
-
-        #[derive(PartialEq, Message)]
-        struct OldChange {
-            #[prost(uint32, tag = "2")]
-            id: u32,
-        }
-        let operation = request_to_proto(0, &request(), IfNotLeading::Forward).operation;
-        let Some(client_request::Operation::ChangeMembers(change)) = operation else { panic!("{operation:?}") };
-        assert!(change.wants_reason);
-        assert_eq!(OldChange::decode(&change.encode_to_vec()[..]), Ok(OldChange { id: 1 }));
     }
 
     #[test]

@@ -83,7 +83,7 @@ pub struct MemberStatus {
     pub matched: LogIndex,
     /// Why the member does not work as it should. Empty: it does.
     pub problem: String,
-    /// The code of `problem`. Empty from an older version.
+    /// The code of `problem`.
     #[doc(hidden)]
     pub problem_code: String,
     /// A command waits until this member can be stopped.

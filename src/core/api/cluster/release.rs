@@ -8,9 +8,11 @@ use std::fmt;
 use std::str::FromStr;
 
 use raftkv_base::NodeId;
-use raftkv_base::limits::{DATA_FORMAT_VERSION_MIN, PEER_PROTOCOL_LEVEL, SNAPSHOTS_LEVEL, data_format_of};
+use raftkv_base::limits::{
+    DATA_FORMAT_VERSION_MIN, LEVEL_FLOOR, PEER_PROTOCOL_LEVEL, PEER_PROTOCOL_LEVEL_MIN, SNAPSHOTS_LEVEL, data_format_of,
+};
 
-/// The variable that sets a hold. Messages name it in place of the option, because older programs refuse an unknown option.
+/// The variable that sets a hold. Messages name it, because it also works for a node that runs as etcd.
 pub const HOLD_VARIABLE: &str = "RAFTKV_NODE_COMPATIBLE_WITH";
 
 /// Each release, with the highest feature level that it knows. The last one is this program. A new version adds a row.
@@ -25,9 +27,6 @@ pub const RELEASES: [(Release, u32); 9] = [
     (Release::new(0, 3, 5), 21),
     (Release::new(0, 4, 0), 22),
 ];
-
-/// No hold can name an earlier release.
-const OLDEST_HELD: Release = Release::new(0, 3, 1);
 
 /// The version of a release. A peer may name a later one than this program knows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,6 +51,12 @@ impl Release {
     /// The oldest release that knows this feature level.
     pub fn oldest_with_level(level: u32) -> Release {
         RELEASES.iter().find(|(_, known)| *known >= level).map_or(Release::this_program(), |(release, _)| *release)
+    }
+
+    /// The oldest release that may run beside this program.
+    #[doc(hidden)]
+    pub fn oldest_peer() -> Release {
+        Release::oldest_with_level(PEER_PROTOCOL_LEVEL_MIN)
     }
 
     pub fn this_program() -> Release {
@@ -91,13 +96,14 @@ impl FromStr for UpgradeHold {
 
     fn from_str(text: &str) -> Result<UpgradeHold, String> {
         let version = text.trim().trim_prefix(['v', 'V']);
-        let known = RELEASES.iter().filter(|(release, _)| *release >= OLDEST_HELD);
-        match known.clone().find(|(release, _)| release.to_string() == version) {
-            Some(&(release, level)) => Ok(UpgradeHold { release, level }),
-            None => {
+        match RELEASES.iter().find(|(release, _)| release.to_string() == version) {
+            Some(&(release, level)) if level >= LEVEL_FLOOR => Ok(UpgradeHold { release, level }),
+            _ => {
+                let known = RELEASES.iter().filter(|(_, level)| *level >= LEVEL_FLOOR);
                 let names: Vec<String> = known.map(|(release, _)| release.to_string()).collect();
                 Err(format!(
-                    "this program can't stay compatible with that version; the known versions are {}",
+                    "this program can't stay compatible with that version; remove the hold, or name one of {}. If other members \
+                     have this hold, remove it there first; see raftkv manual upgrades#from-034-or-older",
                     names.join(", ")
                 ))
             }
@@ -153,23 +159,20 @@ mod tests {
     }
 
     #[test]
-    fn a_hold_names_a_known_release_from_0_3_1_on() {
-        for (text, level) in [("0.3.1", 16), ("v0.3.2", 19), (" V0.3.2\r", 19), ("0.3.4", 20), ("0.3.5", 21)] {
+    fn a_hold_names_a_known_release_at_the_floor_or_above() {
+        for (text, level) in [("0.3.3", 20), ("v0.3.4", 20), (" V0.3.5\r", 21), ("0.4.0", 22)] {
             assert_eq!(text.parse::<UpgradeHold>().map(|hold| hold.level), Ok(level), "{text}");
         }
-        for text in ["0.3.0", "0.3", "0.3.02", "0.3.2.1", "9.0.0", "on", ""] {
-            assert!(
-                text.parse::<UpgradeHold>().unwrap_err().contains("are 0.3.1, 0.3.2, 0.3.3, 0.3.4, 0.3.5, 0.4.0"),
-                "{text}"
-            );
+        for text in ["0.3.2", "0.3.1", "0.3.0", "0.3", "0.3.05", "0.3.5.1", "9.0.0", "on", ""] {
+            assert!(text.parse::<UpgradeHold>().unwrap_err().contains("one of 0.3.3, 0.3.4, 0.3.5, 0.4.0"), "{text}");
         }
     }
 
     #[test]
     fn a_hold_agrees_to_the_level_that_the_directory_has_already() {
-        let hold: UpgradeHold = "0.3.1".parse().unwrap();
-        assert_eq!([2, 14, 15, 17, 18].map(|format| hold.on_directory(format).level), [16, 16, 17, 19, 20]);
-        for (release, level) in RELEASES.into_iter().filter(|(release, _)| *release >= OLDEST_HELD) {
+        let hold: UpgradeHold = "0.3.4".parse().unwrap();
+        assert_eq!([2, 17, 18, 19, 20].map(|format| hold.on_directory(format).level), [20, 20, 20, 21, 22]);
+        for (release, level) in RELEASES.into_iter().filter(|(_, level)| *level >= LEVEL_FLOOR) {
             assert_eq!(UpgradeHold { release, level }.on_directory(data_format_of(level)).level, level);
         }
     }

@@ -27,7 +27,7 @@ impl PagedScan {
 /// How often a listing has begun again because the history has dropped the revision of its first page.
 ///
 /// Redis's `KEYS` and etcd's `kv/range` share this rule. Each asks for its pages itself, because only the second one needs
-/// routines, which older members don't know.
+/// routines.
 #[derive(Debug, Default)]
 #[doc(hidden)]
 pub struct ListingRestarts(u32);

@@ -32,25 +32,20 @@ pub struct StoredData {
     pub progress: OperationProgress,
     /// `None`: no continuous backup has polled this node since the node's start.
     pub continuous_backup: Option<ContinuousBackup>,
-    /// `None` from an older version.
     pub leadership: Option<PlacementStatus>,
-    /// `None` from an older version, or if the cluster keeps no history.
+    /// `None` if the cluster keeps no history.
     pub history: Option<HistorySize>,
-    /// The memory that the process may use now. `None` from an older version, or if the node knows no limit.
+    /// The memory that the process may use now. `None` if the node knows no limit.
     pub memory_bytes_max: Option<u64>,
     /// The last rejoin of each member that the node has seen since its start.
     pub rejoins: Vec<Rejoin>,
-    /// `None` from an older version.
     pub quorum: Option<QuorumFacts>,
-    /// `None` from an older version, or if the cluster keeps no history.
+    /// `None` if the cluster keeps no history.
     pub history_retention: Option<HistoryRetention>,
-    /// `None` from an older version.
     #[doc(hidden)]
     pub quotas: Option<QuotaSummary>,
-    /// `None` from an older version.
     #[doc(hidden)]
     pub compatibility: Option<Compatibility>,
-    /// `None` from an older version.
     #[doc(hidden)]
     pub health: Option<HealthReport>,
 }

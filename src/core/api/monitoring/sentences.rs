@@ -4,14 +4,13 @@
 //!
 //! | sentence | why no value is at hand |
 //! |---|---|
-//! | a refused change of the members, a refused handshake | an older node sends no code |
-//! | a problem in a status | an older node sends no code, and neither does a node whose disk hangs |
+//! | a problem in a status | a node whose disk hangs sends no code |
 //! | why a link or a client's connection is down | the released structs have only the sentence, and can't gain a field |
 //! | a script's answer | the leader sends it in Redis's protocol |
 //! | a line of the command line | its first word is a label, which the user sees too |
 //! | an error of a library, or of a backup key's provider | the error has only its text |
 //!
-//! Older nodes and clients search the sentences of current nodes too, so the phrases in a node's answers are frozen.
+//! Nodes and clients of 0.3.5 search the sentences of current nodes too, so the phrases in a node's answers are frozen.
 
 use std::fmt;
 
@@ -63,11 +62,10 @@ pub fn has_refused_link(peer: &PeerStatus) -> bool {
     peer.down_because.starts_with(PEER_REFUSES)
 }
 
-/// If a peer has refused a link because two processes have one id: the description of both, without the advice for the operator.
-/// The peer's flag `is_duplicate_id` decides. Only an older peer omits the flag.
-pub fn two_processes(refusal: &str, is_duplicate_id: Option<bool>) -> Option<&str> {
-    let is_duplicate_id = is_duplicate_id.unwrap_or_else(|| refusal.starts_with(TWO_PROCESSES));
-    is_duplicate_id.then(|| refusal.split(". ").next().unwrap_or(refusal))
+/// Takes a peer's refusal of a link because two processes have one id. Returns the description of both, without the advice for the
+/// operator.
+pub fn two_processes(refusal: &str) -> &str {
+    refusal.split(". ").next().unwrap_or(refusal)
 }
 
 /// Whether a client's connection has failed because a certificate or its authority has expired, on either side.
@@ -114,7 +112,7 @@ pub fn is_toml_type_error(error: &str) -> bool {
     error.starts_with("invalid type")
 }
 
-/// Older nodes send and read no code for a [`ChangeRefusal`]. So the leader's sentence must still contain the reason's phrase.
+/// A node of 0.3.5 searches an error without a code for these phrases.
 fn phrase(reason: ChangeRefusal) -> &'static str {
     match reason {
         ChangeRefusal::Changing => "another change of the members is not complete yet",
@@ -131,10 +129,6 @@ fn phrase(reason: ChangeRefusal) -> &'static str {
     }
 }
 
-pub(crate) fn change_refusal(message: &str) -> Option<ChangeRefusal> {
-    ChangeRefusal::ALL.into_iter().find(|reason| message.contains(phrase(*reason)))
-}
-
 impl fmt::Display for ChangeRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(phrase(*self))
@@ -144,14 +138,6 @@ impl fmt::Display for ChangeRefusal {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_phrase_about_two_processes_decides_only_without_the_flag() {
-        let released = "two processes run as node 2. Stop one";
-        assert_eq!(two_processes(released, None), Some("two processes run as node 2"));
-        assert_eq!(two_processes(released, Some(false)), None);
-        assert_eq!(two_processes("other words. Stop one", Some(true)), Some("other words"));
-    }
 
     #[test]
     fn the_refusals_of_released_versions_are_recognized() {

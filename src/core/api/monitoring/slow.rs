@@ -32,7 +32,7 @@ pub struct SlowList {
     pub requests: Vec<SlowRequest>,
     /// The clients that have caused the most work in the last 20 to 30 seconds. The largest share comes first.
     pub shares: Vec<ClientShare>,
-    /// The clients with the highest cost per second in the last hour. The highest comes first. Empty from an older version.
+    /// The clients with the highest cost per second in the last hour. The highest comes first.
     pub peak_shares: Vec<PeakShare>,
 }
 

@@ -93,19 +93,17 @@ pub mod client_request {
         /// Makes the node check its log and its snapshots for damage once. The answer is a Status.
         #[prost(message, tag = "22")]
         Scrub(super::AskScrub),
-        /// Asks for the latencies that this node has measured. The answer is a Latency. An older node answers with the error
-        /// bad_frame.
+        /// Asks for the latencies that this node has measured. The answer is a Latency.
         #[prost(message, tag = "23")]
         Latency(super::AskLatency),
-        /// Several writes with one answer. An older node answers with the error bad_frame.
+        /// Several writes with one answer.
         #[prost(message, tag = "24")]
         Writes(super::Writes),
         /// Makes the node take a snapshot at once. The answer follows when the snapshot is durable. If that takes too long, the
-        /// answer is the error timeout, and the same request waits again. An older node answers with the error bad_frame.
+        /// answer is the error timeout, and the same request waits again.
         #[prost(message, tag = "25")]
         Snapshot(super::AskSnapshot),
-        /// Begins an image of the node's state. The answer is its first chunk. An older node answers this request and
-        /// the next three with the error bad_frame.
+        /// Begins an image of the node's state. The answer is its first chunk.
         #[prost(message, tag = "26")]
         Image(super::AskImage),
         #[prost(message, tag = "27")]
@@ -116,8 +114,7 @@ pub mod client_request {
         /// Asks for facts about the node for a support archive. The answer is a Report.
         #[prost(message, tag = "29")]
         Report(super::AskReport),
-        /// Changes the members of the cluster. The answer is a MemberList, when the change is complete. An older node answers
-        /// this request and the next one with the error bad_frame.
+        /// Changes the members of the cluster. The answer is a MemberList, when the change is complete.
         #[prost(message, tag = "30")]
         ChangeMembers(super::ChangeMembers),
         /// Asks for the members of the cluster. The answer is a MemberList.
@@ -126,8 +123,7 @@ pub mod client_request {
         /// The leader hands over the lead. The answer is a Status.
         #[prost(message, tag = "32")]
         Transfer(super::AskTransfer),
-        /// Reads one page of a range. The answer is a ScanPage. An older node answers this request and the next three with the
-        /// error bad_frame. While other members are older, a node may answer with the error upgrade_needed.
+        /// Reads one page of a range. The answer is a ScanPage.
         #[prost(message, tag = "33")]
         Scan(super::AskScan),
         /// The answer is a TransactionDone.
@@ -138,7 +134,7 @@ pub mod client_request {
         OpenSession(super::OpenSession),
         #[prost(message, tag = "36")]
         Once(super::Once),
-        /// The answer is a LeaseDone. Older nodes refuse this request and the next three in the same way.
+        /// The answer is a LeaseDone.
         #[prost(message, tag = "37")]
         Lease(super::LeaseCommand),
         /// The id of a lease. The answer is a TimeLeft.
@@ -152,7 +148,7 @@ pub mod client_request {
         Changes(super::WatchPoll),
         #[prost(message, tag = "41")]
         Routine(super::AskRoutine),
-        /// The answer is a RunDone. Nodes before version 0.3.0 answer with the error bad_frame.
+        /// The answer is a RunDone.
         #[prost(message, tag = "42")]
         Run(super::Run),
         /// Makes the later requests of this connection those of a user. The answer is `logged_in`. The node reads no further request
@@ -166,7 +162,7 @@ pub mod client_request {
         #[prost(bytes, tag = "45")]
         Script(::prost::bytes::Bytes),
         /// For continuous backups. The content of the answers is no part of the interface for programs. A whole image is a snapshot,
-        /// and continues like any image. The answer to a poll is a LogPage. An older node answers both with the error bad_frame.
+        /// and continues like any image. The answer to a poll is a LogPage.
         #[prost(message, tag = "60")]
         WholeImage(super::AskWholeImage),
         #[prost(message, tag = "61")]
@@ -176,13 +172,13 @@ pub mod client_request {
         /// Like `image`, for etcd's method Snapshot. The content of the answers is no part of the interface for programs.
         #[prost(message, tag = "63")]
         EtcdImage(super::AskEtcdImage),
-        /// The answer is a SlowList. An older node answers this request and the next one with the error bad_frame.
+        /// The answer is a SlowList.
         #[prost(message, tag = "70")]
         Slow(super::AskSlow),
         /// The answer is a Trace.
         #[prost(message, tag = "71")]
         Trace(super::AskTrace),
-        /// The answer is a WatchSetPage. An older node answers with the error bad_frame.
+        /// The answer is a WatchSetPage.
         #[prost(message, tag = "72")]
         WatchSet(super::WatchSetCall),
     }
@@ -547,15 +543,14 @@ pub mod once {
         Transaction(super::Transaction),
         #[prost(message, tag = "8")]
         Lease(super::LeaseCommand),
-        /// The `code` of `AskRoutine`. It needs version 0.3.0 on all members.
+        /// The `code` of `AskRoutine`.
         #[prost(bytes, tag = "9")]
         Routine(::prost::bytes::Bytes),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AskStatus {
-    /// Present: the node answers with Load, after the sample that ends at this time. An older version skips this field,
-    /// and answers with Status. A new kind of request would make it close the link to the peer that asks.
+    /// Present: the node answers with Load, after the sample that ends at this time.
     #[prost(uint64, optional, tag = "1")]
     pub load_after_ms: ::core::option::Option<u64>,
 }
@@ -575,12 +570,12 @@ pub struct AskImage {
     /// The image has only keys with this prefix. Empty: all keys.
     #[prost(bytes = "bytes", tag = "1")]
     pub prefix: ::prost::bytes::Bytes,
-    /// The TTLs and leases precede the keys, and the image is no backup. An older node ignores this field.
+    /// The TTLs and leases precede the keys, and the image is no backup. A node of 0.3.5 ignores this field.
     #[prost(bool, tag = "2")]
     pub for_export: bool,
 }
 /// Asks for the next chunk of an image, or for the last one again. The number after the last chunk says that the client
-/// has stored the whole image durably. The number 4294967295 releases the image at any time; an older node refuses it.
+/// has stored the whole image durably. The number 4294967295 releases the image at any time.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AskImageChunk {
     #[prost(uint64, tag = "1")]
@@ -617,7 +612,7 @@ pub struct LogPoll {
     /// The age of the latest moment up to which the client has stored all changes durably.
     #[prost(uint64, tag = "2")]
     pub lag_ms: u64,
-    /// The backup is stopped on purpose after this poll. An older node ignores this field.
+    /// The backup is stopped on purpose after this poll.
     #[prost(bool, tag = "3")]
     pub is_last: bool,
 }
@@ -668,7 +663,7 @@ pub struct ChangeMembers {
     /// With ADD_BY_URLS: the node gets a vote only by PROMOTE.
     #[prost(bool, tag = "8")]
     pub stays_learner: bool,
-    /// Asks for `change_refusal` in the answer. An older node ignores this field.
+    /// Asks for `change_refusal` in the answer.
     #[prost(bool, tag = "9")]
     pub wants_reason: bool,
 }
@@ -740,7 +735,7 @@ pub mod change_members {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AskMembers {
     /// The id of a node that waits until it can be stopped. 0: none. The leader remembers it for some seconds, if the caller may
-    /// change the members. An older node ignores this field.
+    /// change the members.
     #[prost(uint32, tag = "1")]
     pub waits_to_stop: u32,
 }
@@ -777,7 +772,7 @@ pub struct ClientResponse {
     #[prost(string, tag = "19")]
     pub leader_address: ::prost::alloc::string::String,
     /// The reason for which the leader has refused a change of the members, if the request has `wants_reason`.
-    /// The numbers are those of `ChangeRefusal` in the source, and never change. 0: another reason. An older node omits this field.
+    /// The numbers are those of `ChangeRefusal` in the source, and never change. 0: another reason.
     #[prost(uint32, optional, tag = "90")]
     pub change_refusal: ::core::option::Option<u32>,
     /// The user's home, in an answer `logged_in`. Empty: the user has none, or the node is older than 0.4.0.
@@ -1037,7 +1032,6 @@ pub struct Storage {
     pub quotas: ::core::option::Option<QuotaSummary>,
     #[prost(message, optional, tag = "23")]
     pub compatibility: ::core::option::Option<Compatibility>,
-    /// Absent from an older node.
     #[prost(message, optional, tag = "24")]
     pub health: ::core::option::Option<Health>,
 }
@@ -1308,7 +1302,7 @@ pub struct MemberStatus {
     /// Absent for a member that has only an id and an address.
     #[prost(message, optional, tag = "7")]
     pub profile: ::core::option::Option<MemberProfile>,
-    /// The code of `problem`. Empty from an older node.
+    /// The code of `problem`.
     #[prost(string, tag = "8")]
     pub problem_code: ::prost::alloc::string::String,
     /// See AskMembers.
@@ -1728,7 +1722,7 @@ pub struct PeerIdentity {
     /// HOST:PORT at which other nodes reach this node.
     #[prost(string, tag = "7")]
     pub address: ::prost::alloc::string::String,
-    /// The largest amount of data, in bytes, for which the node has enough memory. 0: an older node, which does not say.
+    /// The largest amount of data, in bytes, for which the node has enough memory.
     #[prost(uint64, tag = "8")]
     pub data_bytes_max: u64,
     /// The log entry that names the node's members, if the node is one of them. Otherwise 0.
@@ -1765,7 +1759,7 @@ pub struct PeerHello {
     /// The sender's log lists a member with a data directory at the dialed address.
     #[prost(bool, tag = "4")]
     pub expects_directory: bool,
-    /// A random number of the sender's process. 0: an older node, which does not say.
+    /// A random number of the sender's process.
     #[prost(fixed64, tag = "5")]
     pub process: u64,
     /// Grows with each hello of this process, so that a delayed hello does not replace a later connection.
@@ -1789,7 +1783,7 @@ pub struct ClusterReport {
     /// The cluster comes from a restore or a recovery.
     #[prost(bool, tag = "4")]
     pub follows_restore: bool,
-    /// The feature level that the node has applied. Version 0.3.1 sends 0.
+    /// The feature level that the node has applied.
     #[prost(uint32, tag = "5")]
     pub level: u32,
 }
@@ -1810,7 +1804,7 @@ pub struct PeerHelloReply {
     /// The data directory that the member with the refused node's id has since that entry, in 16 bytes. Empty: none.
     #[prost(bytes = "bytes", tag = "5")]
     pub replaced_by: ::prost::bytes::Bytes,
-    /// Whether the reason for the refusal is that two processes run with the refused node's id. An older node omits this field.
+    /// Whether the reason for the refusal is that two processes run with the refused node's id.
     #[prost(bool, optional, tag = "6")]
     pub is_duplicate_id: ::core::option::Option<bool>,
 }

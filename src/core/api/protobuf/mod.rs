@@ -46,12 +46,12 @@
 //! 6. Give a new request its row in `src/core/api/requests/description.rs`, and a new variant its view
 //! (`src/core/api/requests/views.rs`).
 //!
-//! Older versions may run in the same cluster, and as clients:
+//! The previous release may run in the same cluster, and as a client:
 //!
-//! - They skip a new field. So a request or message without the field must keep its old meaning.
+//! - It skips a new field. So a request or message without the field must keep its old meaning.
 //! - A node closes the link to a peer that sends an unknown kind of message, or forwards an unknown request. So raise
-//!   `PEER_PROTOCOL_LEVEL`, and send the new kind only to peers of that level (`Link::knows` in
-//!   `src/node/net/peers/links/mod.rs`).
+//!   `PEER_PROTOCOL_LEVEL`, and send the new kind only to peers of that level (`Link::has_level` in
+//!   `src/node/net/peers/links/link.rs`). `Description::level` names the level of a forwarded request.
 //! - A new kind of entry or file reaches members that are down, too. So use it only once the applied feature level allows
 //!   it (`src/node/replica/cluster/levels.rs`).
 //! - Every change to the data of log entries needs a new version in `Command::version`. A node that skipped the new part would

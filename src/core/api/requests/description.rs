@@ -8,14 +8,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftkv_base::Revision;
 use raftkv_base::limits::{
-    ETCD_LEVEL, EXPIRY_LEVEL, NUMBER_CONDITIONS_LEVEL, NUMBERED_ROUTINES_LEVEL, PIPELINES_LEVEL, POLL_WAIT_MAX,
-    PROFILES_LEVEL, REDIS_LEVEL, ROUTINE_ANSWER_BYTES_MAX, ROUTINES_LEVEL, TRANSACTION_ANSWER_BYTES_MAX,
-    TRANSACTION_KEYS_MAX, TRANSACTIONS_LEVEL, TURN_REQUESTS_MAX, TURN_SCANS_MAX, VALUE_BYTES_MAX, WRITE_GROUPS_LEVEL,
+    NUMBER_CONDITIONS_LEVEL, POLL_WAIT_MAX, ROUTINE_ANSWER_BYTES_MAX, TRANSACTION_ANSWER_BYTES_MAX,
+    TRANSACTION_KEYS_MAX, TURN_REQUESTS_MAX, TURN_SCANS_MAX, VALUE_BYTES_MAX,
 };
 
 use crate::access::limits::SECRET_BYTES_MAX;
 use crate::limits::SHORT_READ_KEYS_MAX;
-use crate::requests::redis::{ScriptCall, ScriptForm};
+use crate::requests::redis::ScriptCall;
 use crate::requests::routine::RoutineBounds;
 use crate::{Action, Request, Scan, Transaction, WatchPoll};
 use crate::{Envelope, Instruction, LeaseCommand, Operation, Routine, WatchSetCall, WriteGroup};
@@ -29,8 +28,6 @@ const REQUEST_OVERHEAD_BYTES: usize = 128;
 pub struct Description<'a> {
     pub handling: Handling,
     pub subject: Subject<'a>,
-    /// The lowest feature level with this kind of request. The subject may need a higher level.
-    level: u32,
     /// The memory of the request without its subject.
     overhead_bytes: usize,
     /// A get names a revision. It may decompress a chain of large values.
@@ -95,62 +92,50 @@ impl Request {
     #[inline(always)]
     pub fn describe(&self) -> Description<'_> {
         use Handling::*;
-        let row = |handling, subject, level| Description {
+        let row = |handling, subject| Description {
             handling,
             subject,
-            level,
             overhead_bytes: REQUEST_OVERHEAD_BYTES,
             gets_past_value: false,
         };
         match self {
-            Request::Write(operation) => row(Write, Subject::Operation(operation), 0),
-            Request::Writes(operations) => row(Write, Subject::Operations(operations), 0),
-            Request::Transaction(transaction) => row(Write, Subject::Transaction(transaction), TRANSACTIONS_LEVEL),
-            Request::Lease(_) => row(Write, Subject::NoKey, EXPIRY_LEVEL),
-            Request::OpenSession => row(UnnumberedWrite, Subject::NoKey, TRANSACTIONS_LEVEL),
+            Request::Write(operation) => row(Write, Subject::Operation(operation)),
+            Request::Writes(operations) => row(Write, Subject::Operations(operations)),
+            Request::Transaction(transaction) => row(Write, Subject::Transaction(transaction)),
+            Request::Lease(_) => row(Write, Subject::NoKey),
+            Request::OpenSession => row(UnnumberedWrite, Subject::NoKey),
             Request::Once { write, .. } => {
-                let Description { subject, level, .. } = write.describe_carried();
-                let least =
-                    if let Subject::Routine(_) = subject { NUMBERED_ROUTINES_LEVEL } else { TRANSACTIONS_LEVEL };
-                let numbered = row(UnnumberedWrite, subject, level.max(least));
+                let numbered = row(UnnumberedWrite, write.describe_carried().subject);
                 // The write is a second request, in a box.
                 Description { overhead_bytes: 2 * REQUEST_OVERHEAD_BYTES, ..numbered }
             }
-            Request::Routine(routine) => row(handling_of(routine.demands()), Subject::Routine(routine), ROUTINES_LEVEL),
-            Request::WriteGroup(group) => row(UnnumberedWrite, Subject::WriteGroup(group), WRITE_GROUPS_LEVEL),
-            Request::Script(call) if call.form == ScriptForm::Pipeline => {
-                row(UnnumberedWrite, Subject::Script(call), PIPELINES_LEVEL)
-            }
-            Request::Script(call) => row(UnnumberedWrite, Subject::Script(call), REDIS_LEVEL),
+            Request::Routine(routine) => row(handling_of(routine.demands()), Subject::Routine(routine)),
+            Request::WriteGroup(group) => row(UnnumberedWrite, Subject::WriteGroup(group)),
+            Request::Script(call) => row(UnnumberedWrite, Subject::Script(call)),
 
             Request::Get { key, revision } => {
-                Description { gets_past_value: revision.is_some(), ..row(Read, Subject::Value(key), 0) }
+                Description { gets_past_value: revision.is_some(), ..row(Read, Subject::Value(key)) }
             }
-            Request::GetAt { key, .. } => Description { gets_past_value: true, ..row(Read, Subject::Key(key), 0) },
+            Request::GetAt { key, .. } => Description { gets_past_value: true, ..row(Read, Subject::Key(key)) },
             Request::List { prefix, after, limit, revision } => {
-                row(Read, Subject::List { prefix, after: after.as_ref(), limit: *limit, revision: *revision }, 0)
+                row(Read, Subject::List { prefix, after: after.as_ref(), limit: *limit, revision: *revision })
             }
-            Request::Scan { scan, .. } => row(Read, Subject::Scan(scan), TRANSACTIONS_LEVEL),
-            Request::KeyTimeLeft(key) => row(TimedRead, Subject::Key(key), EXPIRY_LEVEL),
-            Request::LeaseTimeLeft(_) => row(TimedRead, Subject::NoKey, EXPIRY_LEVEL),
-            Request::Changes(poll) => row(LocalRead, Subject::Changes(poll), EXPIRY_LEVEL),
-            Request::WatchSet(call) => row(LocalRead, Subject::WatchSet(call), EXPIRY_LEVEL),
-            Request::Image { prefix } | Request::ExportImage { prefix } => row(LocalRead, Subject::Prefix(prefix), 0),
-            Request::WholeImage | Request::EtcdImage { .. } | Request::Log(_) => row(LocalRead, Subject::NoKey, 0),
+            Request::Scan { scan, .. } => row(Read, Subject::Scan(scan)),
+            Request::KeyTimeLeft(key) => row(TimedRead, Subject::Key(key)),
+            Request::LeaseTimeLeft(_) => row(TimedRead, Subject::NoKey),
+            Request::Changes(poll) => row(LocalRead, Subject::Changes(poll)),
+            Request::WatchSet(call) => row(LocalRead, Subject::WatchSet(call)),
+            Request::Image { prefix } | Request::ExportImage { prefix } => row(LocalRead, Subject::Prefix(prefix)),
+            Request::WholeImage | Request::EtcdImage { .. } | Request::Log(_) => row(LocalRead, Subject::NoKey),
 
             Request::Login(_) | Request::HashPassword(_) => Description {
                 overhead_bytes: REQUEST_OVERHEAD_BYTES + SECRET_BYTES_MAX,
-                ..row(AboutNode, Subject::NoKey, 0)
+                ..row(AboutNode, Subject::NoKey)
             },
-            Request::ChangeMembers { change, .. } | Request::ChangeMembersWithReason { change, .. }
-                if change.peer_urls().is_some() =>
-            {
-                row(ChangeMembers, Subject::NoKey, PROFILES_LEVEL)
-            }
             Request::ChangeMembers { .. } | Request::ChangeMembersWithReason { .. } | Request::Transfer { .. } => {
-                row(ChangeMembers, Subject::NoKey, 0)
+                row(ChangeMembers, Subject::NoKey)
             }
-            Request::Members | Request::MembersBeforeStop { .. } => row(ListMembers, Subject::NoKey, 0),
+            Request::Members | Request::MembersBeforeStop { .. } => row(ListMembers, Subject::NoKey),
             Request::Status
             | Request::Scrub
             | Request::Latency
@@ -161,7 +146,7 @@ impl Request {
             | Request::ImageChunk { .. }
             | Request::Storage
             | Request::OfMember { .. }
-            | Request::Report => row(AboutNode, Subject::NoKey, 0),
+            | Request::Report => row(AboutNode, Subject::NoKey),
         }
     }
 
@@ -229,29 +214,19 @@ impl<'a> Description<'a> {
         }
     }
 
-    /// Whether this asks for the members, or changes them or their leader. Only the leader can answer.
-    #[inline]
-    pub fn is_about_members(self) -> bool {
-        matches!(self.handling, Handling::ChangeMembers | Handling::ListMembers)
-    }
-
     /// Whether [`Request::Once`] can carry the request.
     #[inline]
     pub fn fits_session(self) -> bool {
         self.handling == Handling::Write
     }
 
-    /// The feature level that a node needs for the request. 0 stands for all levels before transactions.
+    /// The feature level that a leader needs for the request. A request that all supported peers know may name a lower level.
     #[inline]
     pub fn level(self) -> u32 {
         match self.subject {
-            Subject::Operation(operation) if operation.needs_etcd_level() => ETCD_LEVEL,
-            Subject::Operations(operations) if operations.iter().any(Operation::needs_etcd_level) => ETCD_LEVEL,
             Subject::Transaction(transaction) if transaction.compares_numbers() => NUMBER_CONDITIONS_LEVEL,
-            Subject::Transaction(transaction) if transaction.needs_etcd_level() => ETCD_LEVEL,
-            Subject::Transaction(transaction) if transaction.has_lifetimes() => EXPIRY_LEVEL,
-            Subject::Routine(routine) => self.level.max(Envelope::level_of(routine.demands().version)),
-            Subject::WriteGroup(group) => self.level.max(Envelope::level_of(group.version())),
+            Subject::Routine(routine) => Envelope::level_of(routine.demands().version),
+            Subject::WriteGroup(group) => Envelope::level_of(group.version()),
             Subject::NoKey
             | Subject::Value(_)
             | Subject::Key(_)
@@ -263,7 +238,7 @@ impl<'a> Description<'a> {
             | Subject::Operation(_)
             | Subject::Operations(_)
             | Subject::Script(_)
-            | Subject::Transaction(_) => self.level,
+            | Subject::Transaction(_) => 0,
         }
     }
 
@@ -431,16 +406,15 @@ mod tests {
     }
 
     #[test]
-    fn a_numbered_write_has_the_costs_of_its_write_and_needs_sessions() {
+    fn a_numbered_write_has_the_costs_of_its_write() {
         let put = Request::Write(Operation::Put { key: "key".into(), value: "value".into() });
         let lifetime = Lifetime::Ttl(Duration::from_secs(1));
         let expiring = Transaction::new().then(Action::put_expiring("a", "b", lifetime)).then(Action::get("a"));
-        for (write, level) in [(put, TRANSACTIONS_LEVEL), (expiring.into(), EXPIRY_LEVEL)] {
+        for write in [put, expiring.into()] {
             let numbered = write.clone().numbered(Some(ID));
             let costs = |it: Description<'_>| (it.reply_bytes_max(), it.turn_share());
             assert_eq!(numbered.describe().memory_bytes(), write.describe().memory_bytes() + REQUEST_OVERHEAD_BYTES);
             assert_eq!(costs(numbered.describe()), costs(write.describe()));
-            assert_eq!(numbered.describe().level(), level);
             assert!(numbered.is_write() && write.describe().fits_session() && !numbered.describe().fits_session());
         }
     }

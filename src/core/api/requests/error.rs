@@ -100,7 +100,7 @@ codes! {
     UpgradeNeeded = 23, "upgrade_needed", false;
     /// The lease has expired, was revoked, or never existed. The request has changed nothing.
     LeaseExpired = 24, "lease_expired", false;
-    /// A cluster with a member of version 0.3.1 or older has its 100,000 leases. Other clusters answer `NoSpace`.
+    /// A grant in the log of version 0.3.1 or older has found 100,000 leases. Today, the leader answers `NoSpace`.
     TooManyLeases = 25, "too_many_leases", false;
     /// The node accepts only TLS with a certificate.
     TlsRequired = 26, "tls_required", false;

@@ -130,13 +130,13 @@ pub enum Request {
     #[doc(hidden)]
     OfMember { node: NodeId, question: MemberRequest },
     /// The samples of the load of the node that gets this request, after the sample that ends at `after_ms`. If the node has
-    /// no such sample, the answer begins with its oldest one. An older version answers with its status instead.
+    /// no such sample, the answer begins with its oldest one.
     #[doc(hidden)]
     Load { after_ms: u64 },
     /// Like [`Request::Members`], and tells the leader that `node` waits until it can be stopped.
     #[doc(hidden)]
     MembersBeforeStop { node: NodeId },
-    /// Like [`Request::ChangeMembers`], but the leader refuses with [`Outcome::ChangeRefused`]. An older node sends an error.
+    /// Like [`Request::ChangeMembers`], but the leader refuses with [`Outcome::ChangeRefused`].
     #[doc(hidden)]
     ChangeMembersWithReason { change: MemberChange, force: bool },
 }

@@ -157,7 +157,6 @@ impl RoutineBounds {
                 self.reads_time = true;
                 self.scans = true;
                 self.reply_bytes += LeasePage::VISITS_MAX * (NAME_BYTES_MAX + FOUND_OVERHEAD_BYTES);
-                // A follower must not forward it to an older leader, which would drop the link.
                 self.require(MARKED_LEASES_ENVELOPE_VERSION);
             }
             KeepWriteOrder => {

@@ -98,7 +98,7 @@ impl OwnProblems {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum VoterState {
     Working,
-    /// An older leader names a problem, but not its kind.
+    /// The leader names a problem whose kind this version does not know.
     Doubtful,
     /// The voter confirms reads, but acknowledges no new log entry.
     Stalled,
@@ -142,7 +142,7 @@ fn voter_states(answers: &Answers<'_>, problems: &OwnProblems) -> Vec<VoterState
     voters_known_to(leader, stored).into_iter().map(state).collect()
 }
 
-/// An older node does not name the voters, so all its peers count.
+/// Without a storage report, the voters are unknown, so all peers count.
 fn voters_known_to(status: &Status, stored: Option<&StoredData>) -> Vec<NodeId> {
     match stored.and_then(|stored| stored.quorum.as_ref()) {
         Some(facts) => facts.voters.clone(),

@@ -2,7 +2,7 @@
 //!
 //! A recovery can lose acknowledged writes. So it is the next step only if every member has answered, none runs on a replaced
 //! directory, and too few voters still have their data.
-//! Nodes of older versions send no [`QuorumFacts`]; the advice then says what remains to be checked.
+//! A node whose disk hangs sends no [`QuorumFacts`]. The advice then says what remains to be checked.
 //!
 //! | file | content |
 //! |---|---|

@@ -125,7 +125,6 @@ impl RecordsBuilder {
         if self.tree.last().zip(batch.records.first()).is_some_and(|(last, first)| last.key() >= first.key()) {
             return Err(BadRecord::Order);
         }
-        self.maker.take_over(&batch.maker);
         self.digest = self.digest.plus(batch.digest);
         self.bytes += batch.bytes;
         batch.records.into_iter().for_each(|record| self.tree.push(record));

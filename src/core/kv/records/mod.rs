@@ -68,12 +68,7 @@ impl Records {
         self.change_counts
     }
 
-    #[inline]
-    pub fn has_exceeded_old_limit(&self) -> bool {
-        self.maker.has_exceeded_old_limit()
-    }
-
-    /// Drafts and the history make their records with the same maker, so that [`Records::has_exceeded_old_limit`] covers them.
+    /// Drafts and the history share this maker and its buffer.
     #[inline]
     pub fn maker_mut(&mut self) -> &mut RecordMaker {
         &mut self.maker

@@ -117,7 +117,6 @@ impl Store {
             (auxiliary.expiries, auxiliary.digest) = (self.expiries.freeze(), self.expiries.digest());
         }
         auxiliary.others = access.items().filter(|item| Access::has_backup_tag_of(item)).cloned().collect();
-        auxiliary.others.extend(self.redis_only.item().map(Bytes::from_static));
         auxiliary.digest =
             auxiliary.others.iter().map(|item| auxiliary::item_digest(item)).fold(auxiliary.digest, Digest::plus);
         Frozen::new(self.view(), auxiliary)

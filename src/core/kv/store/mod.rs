@@ -159,12 +159,6 @@ impl Store {
         mem::replace(self, Store { access, ..Store::default() })
     }
 
-    /// Whether a value may be too large for the versions before [`ETCD_LEVEL`](raftkv_base::limits::ETCD_LEVEL).
-    #[inline]
-    pub fn may_exceed_old_limit(&self) -> bool {
-        self.records.has_exceeded_old_limit()
-    }
-
     /// Whether a frozen copy exists. Then every write needs memory, because the copy keeps the old record.
     pub fn has_copies(&self) -> bool {
         Arc::strong_count(&self.copies) > 1

@@ -118,7 +118,6 @@ fn an_old_log_replays_with_the_old_limit_on_values() {
         store.apply(&put("k", vec![0; OLD_VALUE_BYTES_MAX]));
         store.apply(&routine(Instruction::Splice { key: "k".into(), offset: None, bytes: "x".into() }));
         assert_eq!(store.view().get(b"k").unwrap().value().len(), OLD_VALUE_BYTES_MAX + usize::from(is_applied));
-        assert_eq!(store.may_exceed_old_limit(), is_applied);
     }
 }
 

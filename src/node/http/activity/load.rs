@@ -24,7 +24,6 @@ pub fn of_member(request: &HttpRequest, site: &Site) -> Handled {
         let (load, missing) = match answer? {
             Outcome::Load(load) if load.is_sampling => (*load, None),
             Outcome::Load(_) => (NodeLoad::default(), Some("no_live_page")),
-            Outcome::Status(_) => (NodeLoad::default(), Some("older_version")),
             _ => return unexpected(),
         };
         let mut object = load_json(&load, after_ms, raftkv_clock::unix_ms(SystemTime::now()));

@@ -25,7 +25,6 @@ const START_SLOTS = 2;
 const MISSING = {
   down: "it is down",
   silent: "it does not answer",
-  older_version: "it runs an older version",
   no_live_page: "it takes no samples without --http",
 };
 

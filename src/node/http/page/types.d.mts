@@ -165,7 +165,7 @@ export interface Load {
   samples: LoadSample[];
   cursor: number;
   more: boolean;
-  missing: "older_version" | "no_live_page" | null;
+  missing: "no_live_page" | null;
 }
 
 /** `/v1/activity`. Send the `cursor` as the parameter `after` to get only newer samples. */

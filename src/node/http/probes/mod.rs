@@ -89,10 +89,8 @@ fn try_write(problems: Vec<String>, caller: ClientTrust) -> Handled {
     ask(
         Transaction::new().otherwise(Action::put(PROBED_KEY, vec![0; 256])).into(),
         move |outcome, site| match outcome {
-            // During an upgrade, the leader's refusal counts as a success. Otherwise the upgrade would wait for this
-            // node for ever.
-            Err(error) if error.code != ErrorCode::UpgradeNeeded => not_ready(error.into(), &problems, caller),
-            _ => {
+            Err(error) => not_ready(error.into(), &problems, caller),
+            Ok(_) => {
                 *site.ready_at.lock() = Some(Instant::now());
                 ok()
             }

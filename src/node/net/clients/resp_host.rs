@@ -90,10 +90,6 @@ impl PlanHost for NetHost {
         self.state.lock().random.below(bound as u64) as usize
     }
 
-    fn level(&self) -> u32 {
-        self.parts.shared.served.level_at_most()
-    }
-
     fn keep_cursor(&self, cursor: Cursor, key: &[u8], previous: Cursor) {
         self.state.lock().cursors.insert(cursor, Bytes::copy_from_slice(key), previous);
     }
@@ -131,10 +127,6 @@ impl RespHost for NetHost {
 
     fn cluster_name(&self) -> &str {
         &self.parts.cluster_name
-    }
-
-    fn level_at_least(&self) -> u32 {
-        self.parts.shared.served.level()
     }
 
     fn script(&self, name: &[u8]) -> Option<Bytes> {

@@ -144,7 +144,7 @@ impl Dispatcher {
         self.pending_calls.set_requester(self.sharing_requester(requester), &mut self.outgoing);
         let description = request.describe();
         if description.is_write() {
-            self.pending_calls.add_write(request, address, charge, self.shared.served.level(), &mut self.outgoing);
+            self.pending_calls.add_write(request, address, charge, &mut self.outgoing);
         } else if let Subject::Value(_) = description.subject {
             self.pending_calls.add_get(request, address, charge, &mut self.outgoing);
         } else if description.wait().is_some() {

@@ -98,22 +98,12 @@ impl PendingCalls {
         }
     }
 
-    /// Adds a write to the joinable write group, or sends the write alone if it can't be part of a group. `level` is the feature
-    /// level that all members can read.
+    /// Adds a write to the joinable write group, or sends the write alone if it can't be part of a group.
     #[inline]
-    pub fn add_write(
-        &mut self,
-        write: Request,
-        call: CallAddress,
-        charge: Charge,
-        level: u32,
-        outgoing: &mut OutgoingQueue,
-    ) {
+    pub fn add_write(&mut self, write: Request, call: CallAddress, charge: Charge, outgoing: &mut OutgoingQueue) {
         let open_group =
             self.group.as_mut().filter(|group| group.charge.class == charge.class).map(|group| &mut *group.request);
-        let joined =
-            if level >= write_groups::MULTIPLEXED_LEVEL { write_groups::join(open_group, write) } else { Err(write) };
-        match joined {
+        match write_groups::join(open_group, write) {
             Ok(Joined::Open { .. }) => {
                 self.group.as_mut().expect("the write has joined this group").add_call(call, charge)
             }

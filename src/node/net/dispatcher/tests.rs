@@ -8,7 +8,6 @@ use bytes::BytesMut;
 use raftkv_api::{
     ErrorCode, IfNotLeading, KeyRange, LeaseCommand, Operation, Outcome, Reply, ReplyResult, Request, WatchPoll,
 };
-use raftkv_base::limits::{ETCD_LEVEL, PEER_PROTOCOL_LEVEL, WRITE_GROUPS_LEVEL};
 use raftkv_base::{LeaseId, Moment, NodeId, Revision};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{CLEAN_UP_PART, ConnectionId, FromNet, LoopId, Origin, ReplyAddress};
@@ -19,9 +18,8 @@ use crate::{
     RequestPipeline,
 };
 
-fn dispatcher(level: u32, requests_max: usize) -> (Dispatcher, Arc<SharedState>) {
+fn dispatcher(requests_max: usize) -> (Dispatcher, Arc<SharedState>) {
     let shared = Arc::<SharedState>::default();
-    shared.served.publish_level(level);
     (Dispatcher::new(LoopId::FIRST, Arc::clone(&shared), Arc::default(), requests_max), shared)
 }
 
@@ -111,13 +109,12 @@ fn decode(
     client: &mut crate::OrderedClient,
     pending: &mut Vec<crate::PendingRequest>,
 ) -> Result<crate::OtherSide, raftkv_api::CloseReason> {
-    client.pipeline.set_feature_level(dispatcher.shared.served.level());
     client.pipeline.decode_and_dispatch(&mut dispatcher.admission, pending)
 }
 
 #[test]
 fn a_get_shares_only_a_request_that_consensus_has_not_got_yet() {
-    let (mut dispatcher, _) = dispatcher(ETCD_LEVEL, 10);
+    let (mut dispatcher, _) = dispatcher(10);
     assert_eq!([1, 2].map(|slot| ask(&mut dispatcher, slot, 1, get())), [None, None]);
     let [(first, _)] = requests(&mut dispatcher)[..] else { panic!("two gets are one request") };
     ask(&mut dispatcher, 3, 1, get());
@@ -128,7 +125,7 @@ fn a_get_shares_only_a_request_that_consensus_has_not_got_yet() {
 
 #[test]
 fn a_queued_call_shows_in_the_gauge_and_leaves_with_the_start_of_its_own_wait() {
-    let (mut dispatcher, _) = dispatcher(ETCD_LEVEL, 10);
+    let (mut dispatcher, _) = dispatcher(10);
     // Three such requests fill the window.
     dispatcher.set_work_min(1 << 20);
     for call in 1..=5 {
@@ -151,7 +148,7 @@ fn a_queued_call_shows_in_the_gauge_and_leaves_with_the_start_of_its_own_wait() 
 
 #[test]
 fn a_get_is_answered_at_once_only_before_the_lease_expires() {
-    let (mut dispatcher, shared) = dispatcher(ETCD_LEVEL, 10);
+    let (mut dispatcher, shared) = dispatcher(10);
     shared.served.publish(Some(Moment(101)));
     assert_eq!(ask(&mut dispatcher, 1, 1, get()), Some(Ok(value_at(0))));
     shared.served.publish(Some(Moment(100)));
@@ -159,23 +156,18 @@ fn a_get_is_answered_at_once_only_before_the_lease_expires() {
 }
 
 #[test]
-fn the_writes_of_several_connections_are_one_group_once_all_members_can_read_it() {
-    for (level, count) in [(WRITE_GROUPS_LEVEL, 2), (ETCD_LEVEL, 1)] {
-        let (mut dispatcher, _) = dispatcher(level, 10);
-        assert_eq!([1, 2].map(|slot| ask(&mut dispatcher, slot, 1, put())), [None, None]);
-        let sent = requests(&mut dispatcher);
-        assert_eq!(sent.len(), count);
-        if let [(origin, Request::WriteGroup(_))] = sent[..] {
-            let [first, second] = [1, 2].map(|revision| Ok(Outcome::Put { revision: Revision(revision) }));
-            let results = Outcome::WriteGroup(vec![first.clone(), second.clone()]);
-            assert_eq!(reply(&mut dispatcher, origin, results), [(1, first), (2, second)]);
-        }
-    }
+fn the_writes_of_several_connections_are_one_group() {
+    let (mut dispatcher, _) = dispatcher(10);
+    assert_eq!([1, 2].map(|slot| ask(&mut dispatcher, slot, 1, put())), [None, None]);
+    let [(origin, Request::WriteGroup(_))] = requests(&mut dispatcher)[..] else { panic!("the writes are apart") };
+    let [first, second] = [1, 2].map(|revision| Ok(Outcome::Put { revision: Revision(revision) }));
+    let results = Outcome::WriteGroup(vec![first.clone(), second.clone()]);
+    assert_eq!(reply(&mut dispatcher, origin, results), [(1, first), (2, second)]);
 }
 
 #[test]
 fn requests_beyond_the_limit_get_busy_and_waiting_polls_do_not_count() {
-    let (mut dispatcher, _) = dispatcher(ETCD_LEVEL, 1);
+    let (mut dispatcher, _) = dispatcher(1);
     assert!((1..=5).all(|call| ask(&mut dispatcher, 1, call, poll()).is_none()));
     assert_eq!(ask(&mut dispatcher, 1, 6, get()), None);
     assert_eq!(ask(&mut dispatcher, 2, 1, put()).unwrap().unwrap_err().code, ErrorCode::Busy);
@@ -186,7 +178,7 @@ fn requests_beyond_the_limit_get_busy_and_waiting_polls_do_not_count() {
 
 #[test]
 fn a_close_ends_the_waits_of_its_own_connection() {
-    let (mut dispatcher, _) = dispatcher(ETCD_LEVEL, 10);
+    let (mut dispatcher, _) = dispatcher(10);
     for (slot, call) in [(1, 1), (2, 1), (1, 3)] {
         ask(&mut dispatcher, slot, call, poll());
     }
@@ -198,7 +190,7 @@ fn a_close_ends_the_waits_of_its_own_connection() {
 
 #[test]
 fn at_the_stop_an_open_write_is_unknown_and_a_later_write_is_refused() {
-    let (mut dispatcher, _) = dispatcher(ETCD_LEVEL, 10);
+    let (mut dispatcher, _) = dispatcher(10);
     ask(&mut dispatcher, 1, 1, get());
     ask(&mut dispatcher, 2, 1, put());
     let mut connections = Connections::default();
@@ -210,7 +202,7 @@ fn at_the_stop_an_open_write_is_unknown_and_a_later_write_is_refused() {
 
 #[test]
 fn both_kinds_of_connections_share_one_confirmation_and_one_limit() {
-    let (mut dispatcher, shared) = dispatcher(ETCD_LEVEL, 2);
+    let (mut dispatcher, shared) = dispatcher(2);
     shared.served.publish_integrity(true);
     dispatcher.join_group(BudgetShare::new(2, 1));
     let mut frame = BytesMut::new();
@@ -227,7 +219,7 @@ fn both_kinds_of_connections_share_one_confirmation_and_one_limit() {
 
 #[test]
 fn a_closed_connection_gives_back_each_request_once() {
-    let (mut dispatcher, _) = dispatcher(ETCD_LEVEL, 100);
+    let (mut dispatcher, _) = dispatcher(100);
     let mut client = ordered(&mut dispatcher, b"GET k\nPUT k 1\nPUT k 2\n");
     assert_eq!(dispatcher.admission().requests(), 3);
     for _ in 0..2 {
@@ -241,10 +233,13 @@ fn a_closed_connection_gives_back_each_request_once() {
 
 /// Three writes of connection 9 fill the window, and each further request counts as large.
 fn full_dispatcher() -> (Dispatcher, Arc<SharedState>, Vec<Origin>) {
-    let (mut dispatcher, shared) = dispatcher(WRITE_GROUPS_LEVEL, 100);
+    let (mut dispatcher, shared) = dispatcher(100);
     dispatcher.set_work_min(1 << 20);
-    (1..=3).for_each(|call| assert_eq!(ask(&mut dispatcher, 9, call, put()), None));
-    let origins = Vec::from_iter(requests(&mut dispatcher).into_iter().map(|(origin, _)| origin));
+    let mut origins = Vec::new();
+    for call in 1..=3 {
+        assert_eq!(ask(&mut dispatcher, 9, call, put()), None);
+        origins.extend(requests(&mut dispatcher).into_iter().map(|(origin, _)| origin));
+    }
     assert_eq!(origins.len(), 3);
     (dispatcher, shared, origins)
 }
@@ -275,7 +270,7 @@ fn a_keep_alive_passes_the_waiting_writes_except_those_of_its_ordered_connection
 
 #[test]
 fn keep_alives_and_other_writes_of_a_connection_are_never_in_flight_together() {
-    let (mut dispatcher, _) = dispatcher(PEER_PROTOCOL_LEVEL, 100);
+    let (mut dispatcher, _) = dispatcher(100);
     let client = ordered(&mut dispatcher, b"LEASE GRANT 1h\nLEASE KEEP 7\nLEASE KEEP 8\nLEASE END 7\nLEASE KEEP 7\n");
     let mut connections = Connections { ordered: Some(client), replies: Vec::new() };
     for count in [1, 2, 1, 1] {
@@ -292,7 +287,7 @@ fn keep_alives_and_other_writes_of_a_connection_are_never_in_flight_together() {
 
 #[test]
 fn the_keep_alives_of_calls_join_no_group() {
-    let (mut dispatcher, _) = dispatcher(PEER_PROTOCOL_LEVEL, 100);
+    let (mut dispatcher, _) = dispatcher(100);
     let keep = Request::Lease(LeaseCommand::Keep(LeaseId(7)));
     for call in [1, 2] {
         ask(&mut dispatcher, 9, call, keep.clone());
@@ -365,7 +360,7 @@ fn a_stopping_node_refuses_the_waiting_writes_as_not_applied() {
 
 #[test]
 fn a_single_small_write_is_light_and_a_deep_pipeline_is_not() {
-    let (mut dispatcher, shared) = dispatcher(ETCD_LEVEL, 10_000);
+    let (mut dispatcher, shared) = dispatcher(10_000);
     ordered(&mut dispatcher, &b"PUT k 1\n".repeat(1000));
     ordered(&mut dispatcher, b"GET k\n");
     assert!(!shared.light_writers.has_any(0));
@@ -381,17 +376,17 @@ fn another_address_gets_the_remaining_capacity_only_after_the_next_read_of_a_res
     let larger = Request::Write(Operation::Put { key: "k".into(), value: vec![0; 1000].into() });
     let mut context =
         RequestContext::new(&mut dispatcher, connection(1), PortState::default(), &|| Moment(100), remote);
-    context.ask(CallTag { call: 1, part: 0 }, Default::default(), larger.clone());
+    context.ask(CallTag { call: 1, part: 0 }, Default::default(), larger);
     reply(&mut dispatcher, origins[0], Outcome::Put { revision: Revision(1) });
     assert!(matches!(free_capacity(&mut dispatcher, origins[1], &mut connections)[..], [(_, Request::WriteGroup(_))]));
     dispatcher.begin_turn();
     dispatcher.admit_waiting(|| Moment(200), &mut connections);
-    assert!(matches!(&requests(&mut dispatcher)[..], [(_, only)] if *only == larger));
+    assert!(matches!(&requests(&mut dispatcher)[..], [(_, Request::WriteGroup(group))] if group.cost_bytes() > 1000));
 }
 
 #[test]
 fn gets_at_a_revision_are_pipelined_to_a_bounded_depth() {
-    let (mut dispatcher, _) = dispatcher(ETCD_LEVEL, 10_000);
+    let (mut dispatcher, _) = dispatcher(10_000);
     let client = ordered(&mut dispatcher, &b"AT 1 GET k\n".repeat(100));
     let mut connections = Connections { ordered: Some(client), ..Connections::default() };
     // The first replies tell the connection that its values are small.

@@ -15,15 +15,8 @@ use raftkv_api::{
     Error, GROUP_WRITES_MAX, Operation, Outcome, ReplyResult, Request, SIMPLE_BYTES_MAX, SimpleWrite, Subject,
     WriteGroup,
 };
-use raftkv_base::limits::{ETCD_LEVEL, WRITE_GROUPS_LEVEL};
 
 use crate::dispatcher::scheduler::demand::is_keep_alive;
-
-/// Ordered connections make write groups only if all members of the cluster support this feature level.
-pub const ORDERED_LEVEL: u32 = WRITE_GROUPS_LEVEL;
-/// Multiplexed connections make write groups only if all members support this feature level. An older leader can't decode a group
-/// that contains the commands of these connections.
-pub const MULTIPLEXED_LEVEL: u32 = ETCD_LEVEL;
 
 /// Says which write group has taken a write.
 pub enum Joined {

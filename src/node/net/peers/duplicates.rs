@@ -368,8 +368,7 @@ mod tests {
         assert_eq!(text, describe(NodeId::new(2).unwrap(), &other, &one));
         let parts = ["two processes run as node 2, on copies", "\"h:2\" (host 10.0.0.2)", "\"h:9\" (host 10.0.0.9)"];
         assert!(parts.iter().all(|part| text.contains(part)), "{text}");
-        assert!(two_processes(&text, None).is_some_and(|fact| fact.ends_with("\"h:9\" (host 10.0.0.9)")), "{text}");
-        assert_eq!(two_processes("node 1 has no peer 9. It has none", None), None);
+        assert!(two_processes(&text).ends_with("\"h:9\" (host 10.0.0.9)"), "{text}");
         assert!(!text.contains("remove") && !text.contains("delete"), "{text}");
         let text = describe(NodeId::new(2).unwrap(), &one, &process(7, "h:2", 2));
         assert!(text.contains("on data directories") && text.contains(&InstanceId(7).to_string()), "{text}");

@@ -14,10 +14,10 @@
 
 use std::sync::Arc;
 
-use raftkv_api::release::UpgradeHold;
+use raftkv_api::release::{HOLD_VARIABLE, Release, UpgradeHold};
 use raftkv_api::sentences;
 use raftkv_base::guard::{Guard, mutant};
-use raftkv_base::limits::{PEER_PROTOCOL_LEVEL, PEER_PROTOCOL_LEVEL_MIN, PROFILES_LEVEL};
+use raftkv_base::limits::{LEVEL_FLOOR, PEER_PROTOCOL_LEVEL, PEER_PROTOCOL_LEVEL_MIN};
 use raftkv_base::url::Url;
 use raftkv_base::{ClusterId, InstanceId, LogIndex, Member, NodeId, NodeOption, OptionNames, is_same_address};
 use raftkv_interthread::events::{ClusterSign, KnownMembers, OtherCluster};
@@ -62,11 +62,6 @@ impl Me {
     /// options, or has received the id from the cluster.
     fn has_profile(&self) -> bool {
         self.known.members.profiles.contains_key(&self.id)
-    }
-
-    /// The lowest feature level that a peer needs in order to read this node's member list.
-    fn level_min(&self) -> u32 {
-        if self.known.members.profiles.is_empty() { PEER_PROTOCOL_LEVEL_MIN } else { PROFILES_LEVEL }
     }
 
     pub fn hello(&self, to: NodeId) -> Hello {
@@ -182,7 +177,7 @@ impl Me {
         Identity {
             id: self.id,
             level: PEER_PROTOCOL_LEVEL,
-            level_min: self.level_min(),
+            level_min: PEER_PROTOCOL_LEVEL_MIN,
             hold: self.hold,
             cluster_name: self.cluster_name.clone(),
             cluster: self.cluster,
@@ -306,14 +301,34 @@ impl Me {
         Err(format!("the nodes don't agree on the members, so no cluster forms: {}", sides.join(", and ")))
     }
 
-    /// The checks that both sides make: the protocol levels, the cluster, and the data directory.
+    /// Checks that both programs can work together, and that the peer agrees to the floor.
+    fn check_version(&self, other: &Identity) -> Result<(), String> {
+        let (me, id) = (self.id, other.id);
+        if other.level < PEER_PROTOCOL_LEVEL_MIN {
+            let (this, previous) = (Release::this_program(), Release::oldest_peer());
+            return Err(format!(
+                "node {id} runs a version before {previous}, and node {me} runs {this}: upgrade all nodes to {previous} first, \
+                 or stop all nodes and start them with {this}; see raftkv manual upgrades"
+            ));
+        }
+        if other.level_min > PEER_PROTOCOL_LEVEL {
+            return Err(format!("node {id} runs a version that is too new for node {me}: upgrade node {me}"));
+        }
+        // The level decides. A peer lifts an outdated hold to the level of its data, but keeps the hold's name.
+        if let Some(UpgradeHold { release, .. }) = other.hold.filter(|hold| hold.level < LEVEL_FLOOR) {
+            return Err(format!(
+                "node {id} holds the upgrade at {release}, to which node {me} can't return: restart node {id} without \
+                 {HOLD_VARIABLE}, or with the value {}",
+                Release::oldest_peer()
+            ));
+        }
+        Ok(())
+    }
+
+    /// The checks that both sides make: the versions, the cluster, and the data directory.
     fn check_common(&self, other: &Identity) -> Result<(), String> {
         let (me, id) = (self.id, other.id);
-        if other.level < self.level_min() || other.level_min > PEER_PROTOCOL_LEVEL {
-            let theirs = format!("node {id} speaks peer protocol {} to {}", other.level_min, other.level);
-            let ours = format!("node {me} speaks {} to {PEER_PROTOCOL_LEVEL}", self.level_min());
-            return Err(format!("{theirs}, and {ours}: upgrade the older one"));
-        }
+        self.check_version(other)?;
         if other.cluster_name != self.cluster_name {
             let names = (printable(&other.cluster_name), printable(&self.cluster_name));
             return Err(format!("node {id} is in cluster {:?}, and node {me} in {:?} (--cluster)", names.0, names.1));
@@ -421,12 +436,21 @@ mod tests {
     }
 
     #[test]
+    fn a_hold_is_judged_by_its_level_and_not_by_its_name() {
+        let hold = |level| Some(UpgradeHold { release: Release::new(0, 3, 2), level });
+        let refusal = refused(|hello| hello.from.hold = hold(LEVEL_FLOOR - 1));
+        assert!(refusal.contains("restart node 2 without RAFTKV_NODE_COMPATIBLE_WITH"), "{refusal}");
+        let lifted = Me { hold: hold(LEVEL_FLOOR), ..me(2) };
+        assert_eq!(me(1).check_reply(&lifted.welcome(), node(2)), Ok(()));
+    }
+
+    #[test]
     fn every_other_hello_is_refused_with_its_mistake() {
         assert!(refused(|hello| hello.to = node(3)).contains("dialed it as node 3"));
         assert!(refused(|hello| hello.from.id = node(1)).contains("two nodes share an id"));
         assert!(refused(|hello| hello.from.id = node(9)).contains("no peer 9; its peers are 2, 3"));
-        assert!(refused(|hello| hello.from.level = 0).contains("peer protocol"));
-        assert!(refused(|hello| (hello.from.level, hello.from.level_min) = (99, 99)).contains("peer protocol"));
+        assert!(refused(|hello| hello.from.level = 20).contains("upgrade all nodes to 0.3.5 first"));
+        assert!(refused(|hello| (hello.from.level, hello.from.level_min) = (99, 99)).contains("upgrade node 1"));
         assert!(refused(|hello| hello.from.cluster_name = "prod".into()).contains("in cluster \"prod\""));
         assert!(refused(|hello| hello.from.cluster = Some(ClusterId(8))).contains("cluster id"));
         assert!(refused(|hello| hello.from.instance = InstanceId(1)).contains("both run on data directory"));

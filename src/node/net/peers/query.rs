@@ -69,8 +69,7 @@ impl MemberQuery {
         })
     }
 
-    /// Builds the hello that asks for the members. The hello names the same id as sender and receiver. So an older
-    /// version of raftkv, which does not know this query, refuses the hello.
+    /// Builds the hello that asks for the members. The hello names the same id as sender and receiver.
     fn hello(&self) -> Hello {
         let me = Me {
             id: self.id,

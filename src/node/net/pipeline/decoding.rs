@@ -158,7 +158,7 @@ impl RequestPipeline {
             codec.open_simple(id);
             self.decoded_requests += 1;
             match enter(action, &mut self.whole_key) {
-                Ok(SimpleAction::Write(write)) if self.joins_writes && admission.has_capacity() => {
+                Ok(SimpleAction::Write(write)) if admission.has_capacity() => {
                     self.requests.join_simple(&write, if_not_leading, admission, || rest.len() / input_bytes);
                 }
                 Err(refusal) => self.requests.push_refusal(refusal, ReplyLength::Whole),
@@ -176,7 +176,7 @@ impl RequestPipeline {
     /// `Protocol::next` decodes these writes instead.
     #[inline(never)]
     fn take_compound_writes(&mut self, admission: &mut Admission) -> bool {
-        if !self.joins_writes || !self.requests.user.home().is_none() {
+        if !self.requests.user.home().is_none() {
             return false;
         }
         let Some(codec) = self.protocol.codec() else { return false };
@@ -213,7 +213,7 @@ impl RequestPipeline {
         if_not_leading: IfNotLeading,
         admission: &mut Admission,
     ) -> Result<(), Request> {
-        if !self.joins_writes || !admission.has_capacity() {
+        if !admission.has_capacity() {
             return Err(request);
         }
         self.requests.join(request, if_not_leading, admission)

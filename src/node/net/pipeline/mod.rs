@@ -49,7 +49,6 @@ use raftkv_redis::{Delivery, RespHost};
 use raftkv_wire::Hello;
 use raftkv_wire::protocol::lines;
 
-use crate::dispatcher::write_groups;
 use crate::memory::ledger::UNCOUNTED_BYTES;
 use crate::pipeline::awaiting_prefixes::PrefixWait;
 use crate::pipeline::detection::Detection;
@@ -92,9 +91,6 @@ pub struct RequestPipeline {
     prefix_mark: RedisMark,
     /// The number of requests that have been decoded so far.
     decoded_requests: u64,
-    /// Whether consecutive small writes are joined into one request, a *write group*. This requires that all members of the
-    /// cluster can decode write groups.
-    joins_writes: bool,
     /// The offset of the first provisional reply in the output. The loop has read these replies from the state, but
     /// has not checked the leader lease yet. The replies must not be sent before that check.
     unconfirmed_from: Option<usize>,
@@ -121,7 +117,6 @@ impl RequestPipeline {
             prefix_wait: None,
             prefix_mark: RedisMark::EMPTY_PREFIX,
             decoded_requests: 0,
-            joins_writes: false,
             unconfirmed_from: None,
             whole_key: Vec::new(),
             limits,
@@ -140,7 +135,6 @@ impl RequestPipeline {
 
     /// Sets the feature level that all members of the cluster can read.
     pub fn set_feature_level(&mut self, level: u32) {
-        self.joins_writes = level >= write_groups::ORDERED_LEVEL;
         self.requests.has_pipelines_level = level >= PIPELINES_LEVEL;
     }
 

@@ -44,11 +44,7 @@ fn a_read_by_lease_waits_for_the_writes_before_it_and_a_write_for_no_read() {
     let operations = [Operation::Put { key: "k".into(), value: "new".into() }].into();
     shared.served.write().store.apply(&Command { operations, ..Command::default() });
     let revision = shared.served.store().view().revision();
-    node.send(ToNet::Reply {
-        origin,
-        ready: Moment::ZERO,
-        reply: Reply { result: Ok(Outcome::Put { revision }), leader: None },
-    });
+    node.send(ToNet::Reply { origin, ready: Moment::ZERO, reply: results(vec![Ok(Outcome::Put { revision })]) });
     assert_eq!((client.line(), client.line()), ("OK".to_string(), "new".to_string()));
 }
 

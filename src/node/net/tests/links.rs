@@ -1,13 +1,13 @@
 //! Links between two nodes, and programs that pretend to be a peer.
 
 use bytes::BytesMut;
+use raftkv_api::{Action, Comparison, Expected};
 use raftkv_api::{
     ActionResult, CloseReason, Error, IfNotLeading, Instruction, KeyRange, LeaseCommand, RecordMaker, Request,
-    RoutineCondition, Transaction, TransactionResult,
+    RoutineCondition, TransactionResult,
 };
-use raftkv_base::limits::{
-    PEER_PROTOCOL_LEVEL, READ_INDEX_LEVEL, REDIS_ONLY_LEVEL, TRANSACTIONS_LEVEL, WRITE_LISTS_LEVEL,
-};
+use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
+use raftkv_base::limits::PEER_PROTOCOL_LEVEL_MIN;
 use raftkv_base::{Entry, EntryKind, LeaseId, LogIndex, Term};
 use raftkv_interthread::events::{FromNet, RedisMark, ToNet};
 use raftkv_raft::{Body, Check, Message};
@@ -31,8 +31,8 @@ pub(super) fn identity(id: u32) -> Identity {
         hold: None,
         http_url: String::new(),
         id: node_id(id),
-        level: 1,
-        level_min: 1,
+        level: PEER_PROTOCOL_LEVEL_MIN,
+        level_min: PEER_PROTOCOL_LEVEL_MIN,
         cluster_name: "test".into(),
         cluster: None,
         instance: InstanceId(u128::from(id)),
@@ -230,7 +230,7 @@ fn a_hello_that_is_not_from_a_peer_to_this_node_is_refused_and_nothing_behind_it
         ("two nodes share an id", |hello| hello.from.id = node_id(1)),
         ("no peer 9", |hello| hello.from.id = node_id(9)),
         ("in cluster", |hello| hello.from.cluster_name = "other".into()),
-        ("peer protocol", |hello| hello.from.level_min = PEER_PROTOCOL_LEVEL + 1),
+        ("too new for node 1", |hello| hello.from.level_min = PEER_PROTOCOL_LEVEL + 1),
         ("both run on data directory", |hello| hello.from.instance = InstanceId(1)),
     ];
     for (part, change) in changes {
@@ -685,41 +685,6 @@ fn linked_to(level: u32) -> (Node, Client) {
     (node, peer)
 }
 
-#[test]
-fn a_list_of_writes_is_forwarded_only_to_a_leader_that_knows_lists() {
-    let request = Request::Writes(vec![Operation::Delete { key: "a".into() }]);
-    let forward = || ToNet::Forward {
-        caller: Default::default(),
-        to: node_id(2),
-        id: 7,
-        term: Term(1),
-        request: request.clone(),
-        is_interleaved: false,
-        redis_mark: RedisMark::NONE,
-    };
-    let (node, _peer) = linked_to(WRITE_LISTS_LEVEL - 1);
-    node.send(forward());
-    let refusal = node.expect("a refusal", |event| match event {
-        FromNet::Unsent { id: 7, reply, .. } => reply.result.err(),
-        _ => None,
-    });
-    assert_eq!(refusal.code, ErrorCode::BadFrame, "{refusal}");
-    let (node, mut peer) = linked_to(WRITE_LISTS_LEVEL);
-    node.send(forward());
-    let heard = raftkv_wire::decode_peer(peer.frame(), node_id(1), node_id(2), InstanceId(1)).unwrap();
-    assert_eq!(
-        heard,
-        PeerFrame::Forward {
-            caller: Default::default(),
-            id: 7,
-            term: Term(1),
-            request,
-            is_interleaved: false,
-            redis_mark: 0
-        }
-    );
-}
-
 /// The refusal of a request that a leader with this feature level can't take.
 fn refusal_for_leader_at(level: u32, request: Request) -> Error {
     let (node, _peer) = linked_to(level);
@@ -739,22 +704,23 @@ fn refusal_for_leader_at(level: u32, request: Request) -> Error {
 }
 
 #[test]
-fn a_transaction_is_not_forwarded_to_an_older_leader() {
-    let refusal = refusal_for_leader_at(TRANSACTIONS_LEVEL - 1, Transaction::new().into());
+fn a_condition_on_a_number_is_not_forwarded_to_an_older_leader() {
+    let below_50 = Action::put("k", "v").into_request(vec![Expected::Number(Comparison::Less, 50)]);
+    let refusal = refusal_for_leader_at(PEER_PROTOCOL_LEVEL_MIN, below_50);
     assert_eq!(refusal.code, ErrorCode::UpgradeNeeded, "{refusal}");
 }
 
 #[test]
 fn a_flush_under_an_older_leader_is_told_the_way_out() {
     let flush = Instruction::when(vec![RoutineCondition::RedisOnly], vec![Instruction::Clear(KeyRange::default())]);
-    let refusal = refusal_for_leader_at(REDIS_ONLY_LEVEL - 1, flush.into());
+    let refusal = refusal_for_leader_at(PEER_PROTOCOL_LEVEL_MIN, flush.into());
     assert!(refusal.code == ErrorCode::UpgradeNeeded && refusal.message.contains("--redis-flush all"), "{refusal}");
 }
 
 /// The replies would fill the link's queue twice, and heartbeats need that link.
 #[test]
 fn large_replies_to_forwarded_transactions_become_unknown_before_they_break_the_link() {
-    let (node, mut peer) = linked_to(TRANSACTIONS_LEVEL);
+    let (node, mut peer) = linked_to(PEER_PROTOCOL_LEVEL_MIN);
     let found = RecordMaker::default().create(b"k", &vec![0; 1 << 20], Revision(1)).found();
     let result =
         TransactionResult { revision: Revision(1), unmet: None, results: vec![ActionResult::Value(Some(found))] };
@@ -775,7 +741,7 @@ fn large_replies_to_forwarded_transactions_become_unknown_before_they_break_the_
 
 #[test]
 fn large_replies_to_interleaved_reads_leave_space_for_the_replies_of_other_clients() {
-    let (node, mut peer) = linked_to(TRANSACTIONS_LEVEL);
+    let (node, mut peer) = linked_to(PEER_PROTOCOL_LEVEL_MIN);
     let reply = value(&vec![0; 1 << 20].into());
     let forward_reply = |id| ToNet::ForwardReply { to: node_id(2), id, reply: reply.clone(), is_interleaved: id < 63 };
     crate::send_all(&node.mailbox, &mut (0..64).map(forward_reply).collect());
@@ -785,21 +751,6 @@ fn large_replies_to_interleaved_reads_leave_space_for_the_replies_of_other_clien
     };
     let errors: Vec<_> = (0..64).map(error).collect();
     assert_eq!((errors[0], errors[62], errors[63]), (None, Some(ErrorCode::Busy), None));
-}
-
-#[test]
-fn a_peer_of_an_older_level_gets_no_message_that_it_does_not_know() {
-    for (level, knows) in [(1, false), (READ_INDEX_LEVEL, true)] {
-        let (node, mut peer) = linked_to(level);
-        let read_index = Message { body: Body::ReadIndex { token: 7 }, ..heartbeat(1, 2, 1) };
-        let messages = [read_index.clone(), heartbeat(1, 2, 1)];
-        crate::send_all(&node.mailbox, &mut messages.map(|message| ToNet::Send { message }).into());
-        let mut heard = || raftkv_wire::decode_peer(peer.frame(), node_id(1), node_id(2), InstanceId(1)).unwrap();
-        if knows {
-            assert_eq!(heard(), PeerFrame::Raft(read_index));
-        }
-        assert_eq!(heard(), PeerFrame::Raft(heartbeat(1, 2, 1)), "level {level}");
-    }
 }
 
 #[test]

@@ -51,6 +51,15 @@ fn caught_up() -> Arc<SharedState> {
     Arc::new(shared)
 }
 
+/// The reply to a write group.
+fn results(results: Vec<Result<Outcome, Error>>) -> Reply {
+    Reply { result: Ok(Outcome::WriteGroup(results)), leader: None }
+}
+
+fn puts_done(count: usize) -> Reply {
+    results(vec![put_done().result; count])
+}
+
 fn put_done() -> Reply {
     Reply { result: Ok(Outcome::Put { revision: Revision(1) }), leader: None }
 }
@@ -77,6 +86,10 @@ impl Store {
                         _ => Written::Put,
                     });
                 Outcome::Writes { revision, written: written.collect() }
+            }
+            Request::WriteGroup(group) => {
+                let writes = group.commands().into_iter().map(raftkv_api::Command::into_request);
+                Outcome::WriteGroup(writes.map(|write| self.reply(write).result).collect())
             }
             Request::Get { key, .. } => match self.0.get(&key) {
                 Some(found) => return value(found),

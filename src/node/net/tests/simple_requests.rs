@@ -22,10 +22,6 @@ impl PlanHost for Host {
         0
     }
 
-    fn level(&self) -> u32 {
-        raftkv_base::limits::PEER_PROTOCOL_LEVEL
-    }
-
     fn keep_cursor(&self, _: Cursor, _: &[u8], _: Cursor) {}
 
     fn key_of_cursor(&self, _: Cursor) -> Option<Bytes> {
@@ -47,10 +43,6 @@ impl RespHost for Host {
     }
 
     fn remove_client(&self) {}
-
-    fn level_at_least(&self) -> u32 {
-        self.level()
-    }
 
     fn cluster_name(&self) -> &str {
         "test"

@@ -37,7 +37,7 @@ fn each_request_is_measured_to_where_it_is_handed_on_and_each_reply_to_its_socke
     static LOOKS: AtomicU64 = AtomicU64::new(0);
     let (node, stages) = measuring(clock!(LOOKS), NetLimits::default());
     let mut client = node.connect();
-    client.write("PUT a 1\nPUT b 2\nPING\n");
+    client.write("PUT a 1\nPING\nPUT b 2\n");
     let requests = [(); 2].map(|()| {
         node.expect("a request", |event| match event {
             FromNet::Request { origin, delivered_at, .. } => Some((origin, delivered_at)),
@@ -46,9 +46,9 @@ fn each_request_is_measured_to_where_it_is_handed_on_and_each_reply_to_its_socke
     });
     assert!(requests.iter().all(|(_, delivered_at)| *delivered_at > Moment::ZERO), "{requests:?}");
     let ready = stages.now();
-    let reply = |(origin, _): (Origin, Moment)| ToNet::Reply { origin, ready, reply: put_done() };
+    let reply = |(origin, _): (Origin, Moment)| ToNet::Reply { origin, ready, reply: puts_done(1) };
     crate::send_all(&node.mailbox, &mut requests.map(reply).into());
-    assert_eq!([(); 3].map(|()| client.line()), ["OK", "OK", "PONG"]);
+    assert_eq!([(); 3].map(|()| client.line()), ["OK", "PONG", "OK"]);
     // After this call, the turn that wrote the replies has ended.
     node.assert_alive();
     assert_eq!((count(&stages, Stage::Decode), count(&stages, Stage::ApplyToReply)), (2, 2));

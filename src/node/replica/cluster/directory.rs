@@ -1,12 +1,10 @@
 //! Whether the cluster knows this node's data directory, and the operator's next step if it knows another one.
 
 use raftkv_base::guard::{Guard, mutant};
-use raftkv_base::limits::REJOIN_LEVEL;
 use raftkv_base::{InstanceId, LogIndex, Members, NodeId};
 use raftkv_health::DirectoryAdvice;
 
 use crate::cluster::ClusterState;
-use crate::cluster::levels::why_below_level;
 use crate::cluster::peers::PeerLink;
 use crate::limits::REJOIN_SILENCE_MIN;
 
@@ -63,8 +61,6 @@ pub fn advice(cluster: &ClusterState) -> DirectoryAdvice {
         DirectoryAdvice::NoMajority
     } else if !cluster.has_leader() {
         DirectoryAdvice::NoLeader
-    } else if let Some(why) = why_below_level(cluster, REJOIN_LEVEL).filter(|_| cluster.level() < REJOIN_LEVEL) {
-        DirectoryAdvice::BelowLevel(why)
     } else {
         DirectoryAdvice::Rejoins { after_silence: REJOIN_SILENCE_MIN }
     }

@@ -5,24 +5,30 @@
 //! higher level than the applied one, the leader appends an entry of kind `Level`. The level is in force on a node from
 //! the moment at which the node applies this entry, and never falls.
 //!
-//! A member that is down counts with its last announcement. A member that this process has never reached blocks a new
-//! level. The only exception is a learner that has never started. It gets no entry before a committed entry names its data
-//! directory, and the leader names no directory of a program that is too old for the log.
+//! A member that is down counts with its last announcement. A member that this process has never reached counts with the
+//! *floor*, [`LEVEL_FLOOR`], because the handshake refuses each peer that agrees to less. The only exception is a learner that has
+//! never started. It gets no entry before a committed entry names its data directory, and the leader names no directory of a
+//! program that is too old for the log.
+//!
+//! A new cluster, a restored one and the data of an old release may begin below the floor. Their first leader raises the level before
+//! it logs a command or changes the members. So no feature up to the floor needs a check or a fallback of its own.
+//!
+//! Only a full disk delays that entry: see [`lacks_space_for_raise`]. Reads and snapshots don't wait for it, and neither does a
+//! command that the old level already has. So the cluster can still free its space.
 //!
 //! A member with a hold agrees to no level above that of an older release: see [`raftkv_api::release`]. No node stores a hold. It
-//! needs no storage, because a member that a leader has not reached blocks a new level anyway.
+//! needs no storage, because a member that a leader has not reached blocks each level above the floor anyway.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use raftkv_api::release::{Compatibility, HOLD_VARIABLE, Release, UpgradeHold};
-use raftkv_api::{ErrorCode, Reply};
 use raftkv_base::guard::{Guard, mutant};
-use raftkv_base::limits::{SNAPSHOTS_LEVEL, TRANSACTIONS_LEVEL};
+use raftkv_base::limits::{LEVEL_FLOOR, TRANSACTIONS_LEVEL};
 use raftkv_base::words::nodes;
-use raftkv_base::{EntryKind, Member, NodeId, Term};
+use raftkv_base::{EntryKind, Member, NodeId, Space, Term};
 use raftkv_health::Problem;
-use raftkv_raft::Input;
+use raftkv_raft::{Input, ProposeRefused};
 
 use crate::cluster::ClusterState;
 use crate::context::TurnContext;
@@ -97,13 +103,13 @@ impl Levels {
     /// The level that all `members` can read and agree to, if it is higher than the applied one. `me` is this node.
     fn next<'a>(&self, me: NodeId, members: impl Iterator<Item = &'a Member>) -> Option<u32> {
         let agreed_by = |id: NodeId| {
-            let known = if id == me { self.own } else { self.announced_by(id).unwrap_or(0) };
+            let known = if id == me { self.own } else { self.announced_by(id).unwrap_or(LEVEL_FLOOR) };
             self.hold_of(id).map_or(known, |hold| hold.level.min(known))
         };
         let others = members.map(|member| agreed_by(member.id)).min()?;
         // A leader that removes itself is no member any more, and still applies its own entries.
         let lowest = if mutant(Guard::LevelByAll) { self.own } else { others.min(agreed_by(me)) };
-        (lowest >= SNAPSHOTS_LEVEL && lowest > self.applied).then_some(lowest)
+        (lowest > self.applied).then_some(lowest)
     }
 }
 
@@ -127,23 +133,10 @@ fn is_unstarted_learner(cluster: &ClusterState, member: &Member) -> bool {
     !gets_log && cluster.levels().announced_by(id).is_none()
 }
 
-/// Why the cluster takes no snapshots, if a member is the reason.
-pub fn why_no_level(cluster: &ClusterState) -> Option<String> {
-    if cluster.level() >= SNAPSHOTS_LEVEL {
-        return None;
-    }
-    let why = why_below_level(cluster, SNAPSHOTS_LEVEL)?;
-    Some(format!("no node takes snapshots before all members can read them: {why}"))
-}
-
 /// The level at which the next entry of this leader will be applied, or a lower one.
 pub fn level_in_log(cluster: &ClusterState) -> u32 {
     let appended = cluster.levels().appended.filter(|(term, _)| *term == cluster.term());
     appended.map_or(0, |(_, level)| level).max(cluster.level())
-}
-
-pub fn all_know_level(cluster: &ClusterState, level: u32) -> bool {
-    cluster.levels().below(level, cluster.id(), deciding_members(cluster)).is_empty()
 }
 
 /// The holds of the members, by ascending id.
@@ -190,7 +183,7 @@ pub fn add_level_notices(turn: &TurnContext, notices: &mut Vec<Problem>) {
 }
 
 /// Names the members whose holds keep the cluster below `level`.
-pub fn why_held_below(cluster: &ClusterState, level: u32) -> Option<String> {
+fn why_held_below(cluster: &ClusterState, level: u32) -> Option<String> {
     let mut by_member = member_holds(cluster);
     by_member.retain(|_, hold| hold.level < level && cluster.level() < level);
     let release = by_member.values().map(|hold| hold.release).min()?;
@@ -209,6 +202,12 @@ pub fn why_below_level(cluster: &ClusterState, level: u32) -> Option<String> {
     (!why.is_empty()).then(|| why.join(", and "))
 }
 
+/// A new level needs a new identity file on each node. On a full disk, all later entries would wait for that file, also the deletes
+/// that free space. The oldest levels can't free their log without a raise, so they may use the reserve for it.
+pub fn lacks_space_for_raise(turn: &TurnContext) -> bool {
+    turn.cluster.raft().usable_space(turn.now) != Space::Plenty && turn.cluster.level() >= TRANSACTIONS_LEVEL
+}
+
 /// Appends an entry with a new level if this node leads and all members can read the level. Without space for the
 /// entry, the next tick tries again.
 pub fn maybe_raise_level(turn: &mut TurnContext, effects: &mut Effects) {
@@ -221,6 +220,9 @@ pub fn maybe_raise_level(turn: &mut TurnContext, effects: &mut Effects) {
     {
         return;
     }
+    if lacks_space_for_raise(turn) {
+        return;
+    }
     let data = Bytes::copy_from_slice(&level.to_be_bytes());
     turn.step_raft(Input::Propose { kind: EntryKind::Level, data }, effects);
     if let Some(Ok(_)) = effects.raft.proposed.take() {
@@ -228,24 +230,31 @@ pub fn maybe_raise_level(turn: &mut TurnContext, effects: &mut Effects) {
     }
 }
 
-/// The refusal of a confirmed poll, if a member keeps the cluster from having a history.
-pub fn why_no_history(cluster: &ClusterState) -> Option<Reply> {
-    let why = (cluster.level() < TRANSACTIONS_LEVEL).then(|| why_below_level(cluster, TRANSACTIONS_LEVEL))??;
-    let message = format!("watches need this version on all members: {why}");
-    Some(Reply::refused(ErrorCode::UpgradeNeeded, message, cluster.leader()))
+/// Appends the raise to the floor if that is due, and checks that the log has the level `needed`, which is at most the floor.
+#[inline]
+pub fn reach_level(needed: u32, turn: &mut TurnContext, effects: &mut Effects) -> Result<(), ProposeRefused> {
+    if level_in_log(&turn.cluster) < LEVEL_FLOOR {
+        maybe_raise_level(turn, effects);
+    }
+    if level_in_log(&turn.cluster) >= needed {
+        return Ok(());
+    }
+    turn.cluster.raft().may_propose(turn.now)?;
+    // A new leader raises nothing before it has applied its log.
+    Err(if lacks_space_for_raise(turn) { ProposeRefused::NoSpace } else { ProposeRefused::Busy })
 }
 
 #[cfg(test)]
 mod tests {
-    use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
+    use raftkv_base::limits::{PEER_PROTOCOL_LEVEL, PEER_PROTOCOL_LEVEL_MIN};
     use raftkv_base::{Entry, LogIndex};
     use raftkv_interthread::events::FromNet;
     use raftkv_raft::Body;
 
     use super::*;
-    use crate::testing::{Rig, entry, link_up_with, noop};
+    use crate::testing::{Rig, entry, link_up_with, noop, put_entry};
 
-    const OLD: u32 = SNAPSHOTS_LEVEL - 1;
+    const OLD: u32 = PEER_PROTOCOL_LEVEL_MIN;
 
     fn announce(rig: &mut Rig, peer: u32, level: u32) {
         rig.on_net(link_up_with(peer, level, 0));
@@ -262,34 +271,45 @@ mod tests {
     }
 
     #[test]
-    fn a_level_waits_for_the_announcement_of_every_member() {
+    fn a_level_above_the_floor_waits_for_the_announcement_of_every_member() {
         let mut rig = Rig::start(0);
-        rig.lead();
+        rig.lead_below_floor();
+        assert_eq!(appended(&mut rig), [level_entry(3, 2, LEVEL_FLOOR)], "the floor waits for nobody");
         for peer in 2..=4 {
-            announce(&mut rig, peer, SNAPSHOTS_LEVEL);
-            assert_eq!(appended(&mut rig), [], "node 5 was never heard");
+            announce(&mut rig, peer, PEER_PROTOCOL_LEVEL);
+            assert_eq!(appended(&mut rig), [], "node 5 was never heard, and may have a hold");
         }
         announce(&mut rig, 5, OLD);
-        assert_eq!(appended(&mut rig), [], "node 5 can't read the entry");
-        announce(&mut rig, 5, SNAPSHOTS_LEVEL);
-        assert_eq!(appended(&mut rig), [level_entry(3, 2, SNAPSHOTS_LEVEL)], "there is one entry");
-        assert_eq!(rig.replica.level(), 0, "the entry is not committed");
+        assert_eq!(appended(&mut rig), [level_entry(4, 2, OLD)], "node 5 can't read more");
+        announce(&mut rig, 5, PEER_PROTOCOL_LEVEL);
+        assert_eq!(appended(&mut rig), [level_entry(5, 2, PEER_PROTOCOL_LEVEL)], "there is one entry");
+        assert_eq!(rig.replica.level(), 0, "the entries are not committed");
         for voter in [2, 3] {
-            rig.receive(voter, 2, Body::AppendAccepted { matched: LogIndex(3), round: 0 });
+            rig.receive(voter, 2, Body::AppendAccepted { matched: LogIndex(5), round: 0 });
         }
-        assert_eq!((rig.replica.level(), appended(&mut rig)), (SNAPSHOTS_LEVEL, Vec::new()));
+        assert_eq!((rig.replica.level(), appended(&mut rig)), (PEER_PROTOCOL_LEVEL, Vec::new()));
+    }
+
+    /// A leader of the previous release raises nothing while a member is absent.
+    #[test]
+    fn a_follower_applies_levels_and_writes_below_the_floor() {
+        let mut rig = Rig::start(0);
+        let effects = rig.append(2, 1, (1, 1), vec![level_entry(2, 1, 8), put_entry(3, 1, 1)], 3);
+        assert!(effects.fatal.is_none());
+        assert_eq!(appended(&mut rig), []);
+        assert_eq!((rig.replica.level(), rig.replica.store().view().len()), (8, 1));
     }
 
     #[test]
     fn a_member_that_is_down_counts_with_its_last_announcement() {
-        for (last, expected) in [(OLD, 0), (SNAPSHOTS_LEVEL, 1)] {
+        for last in [OLD, PEER_PROTOCOL_LEVEL] {
             let mut rig = Rig::start(0);
             rig.lead();
-            announce(&mut rig, 5, SNAPSHOTS_LEVEL);
+            announce(&mut rig, 5, PEER_PROTOCOL_LEVEL);
             announce(&mut rig, 5, last);
             rig.on_net(FromNet::LinkDown { peer: NodeId::new(5).unwrap(), why: "refused".into() });
-            (2..=4).for_each(|peer| announce(&mut rig, peer, SNAPSHOTS_LEVEL));
-            assert_eq!(appended(&mut rig).len(), expected, "its last level is {last}");
+            (2..=4).for_each(|peer| announce(&mut rig, peer, PEER_PROTOCOL_LEVEL));
+            assert_eq!(appended(&mut rig), [level_entry(3, 2, last)]);
         }
     }
 
@@ -322,14 +342,14 @@ mod tests {
     #[test]
     fn the_oldest_hold_limits_the_level_also_while_its_member_is_down() {
         let mut rig = Rig::start(0);
-        rig.lead();
-        for (peer, release) in [(2, ""), (3, "0.3.2"), (4, "0.3.1"), (5, "")] {
+        rig.lead_below_floor();
+        for (peer, release) in [(2, ""), (3, "0.3.5"), (4, "0.3.4"), (5, "")] {
             announce_hold(&mut rig, peer, release);
         }
         rig.on_net(FromNet::LinkDown { peer: NodeId::new(4).unwrap(), why: "refused".into() });
-        assert_eq!(appended(&mut rig), [level_entry(3, 2, 16)]);
+        assert_eq!(appended(&mut rig), [level_entry(3, 2, 20)]);
         announce_hold(&mut rig, 4, "");
-        assert_eq!(appended(&mut rig), [level_entry(4, 2, 19)]);
+        assert_eq!(appended(&mut rig), [level_entry(4, 2, 21)]);
         announce_hold(&mut rig, 3, "");
         assert_eq!(appended(&mut rig), [level_entry(5, 2, PEER_PROTOCOL_LEVEL)]);
     }
@@ -340,17 +360,17 @@ mod tests {
         for me in [1, 9].map(|id| NodeId::new(id).unwrap()) {
             let mut levels = Levels::new(PEER_PROTOCOL_LEVEL);
             members.all().for_each(|member| levels.on_announced(member.id, PEER_PROTOCOL_LEVEL));
-            levels.set_hold(me, "0.3.2".parse().ok());
-            assert_eq!(levels.next(me, members.all()), Some(19));
+            levels.set_hold(me, "0.3.5".parse().ok());
+            assert_eq!(levels.next(me, members.all()), Some(21));
         }
     }
 
     #[test]
     fn a_leader_that_has_removed_itself_announces_no_level_above_its_own() {
         let members = Rig::start(0).replica.view().members;
-        let mut levels = Levels::new(SNAPSHOTS_LEVEL);
-        members.all().for_each(|member| levels.on_announced(member.id, SNAPSHOTS_LEVEL + 1));
-        assert_eq!(levels.next(NodeId::new(9).unwrap(), members.all()), Some(SNAPSHOTS_LEVEL));
+        let mut levels = Levels::new(OLD);
+        members.all().for_each(|member| levels.on_announced(member.id, OLD + 1));
+        assert_eq!(levels.next(NodeId::new(9).unwrap(), members.all()), Some(OLD));
     }
 
     /// A new leader may have the entry of the previous one, but not applied it yet.
@@ -358,8 +378,8 @@ mod tests {
     fn a_new_leader_appends_a_level_only_if_the_log_has_none() {
         for has_entry in [true, false] {
             let mut rig = Rig::start(0);
-            (2..=5).for_each(|peer| announce(&mut rig, peer, SNAPSHOTS_LEVEL));
-            let second = if has_entry { level_entry(2, 1, SNAPSHOTS_LEVEL) } else { noop(2, 1) };
+            (2..=5).for_each(|peer| announce(&mut rig, peer, PEER_PROTOCOL_LEVEL));
+            let second = if has_entry { level_entry(2, 1, PEER_PROTOCOL_LEVEL) } else { noop(2, 1) };
             rig.append(2, 1, (1, 1), vec![second], 1);
             assert_eq!(appended(&mut rig), [], "it does not lead");
             rig.win([(2, false), (3, false)]);
@@ -367,7 +387,7 @@ mod tests {
             for voter in [2, 3] {
                 rig.receive(voter, 2, Body::AppendAccepted { matched: LogIndex(3), round: 0 });
             }
-            assert_eq!(rig.replica.level(), if has_entry { SNAPSHOTS_LEVEL } else { 0 });
+            assert_eq!(rig.replica.level(), if has_entry { PEER_PROTOCOL_LEVEL } else { 0 });
             assert_eq!(appended(&mut rig).len(), usize::from(!has_entry));
         }
     }

@@ -27,7 +27,7 @@ use crate::effects::Effects;
 /// peer more often than that.
 pub const PEERS_AWAITED: Duration = Duration::from_millis(300);
 
-/// Members of older versions dial a missing peer within this time.
+/// The members of a cluster dial a missing peer within this time.
 const JUST_STARTED: Duration = Duration::from_secs(2);
 
 /// Why the node `id` has stopped serving.

@@ -125,7 +125,7 @@ pub enum RequestLocation {
 
 pub struct Replica {
     /// Only a leader publishes a leader lease in the shared state.
-    turn: TurnContext,
+    pub(crate) turn: TurnContext,
 
     proposer: Proposer,
     pacer: BatchPacer,

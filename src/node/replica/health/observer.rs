@@ -78,7 +78,7 @@ impl ClusterObserver {
         });
         for (&id, link) in turn.cluster.peers().iter() {
             let peer = self.peers.entry(id).or_default();
-            // An older version sends no reports.
+            // A pause begins only after the first report of this link.
             let pause = (peer.last_report_at > link.up_since()).then(|| turn.now.since(peer.last_report_at));
             let silence = turn.cluster.silence_of(id, turn.now).or(pause.filter(|pause| *pause >= REPORT_PAUSE_MAX));
             if !link.is_missing() && silence.is_none() {

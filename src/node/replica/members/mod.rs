@@ -35,9 +35,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftkv_api::ChangeRefusal::{self, Changing, Lagging, LeaderNotReady, TooManyLearners};
-use raftkv_api::{Error, ErrorCode, MemberChange, QuorumFacts, RefusedChange, Reply, Status};
+use raftkv_api::{ErrorCode, MemberChange, QuorumFacts, RefusedChange, Reply, Status};
 use raftkv_base::guard::{Guard, mutant};
-use raftkv_base::limits::{MEMBER_CHANGES_LEVEL, PROFILES_LEVEL, RETIRED_IDS_LEVEL};
+use raftkv_base::limits::LEVEL_FLOOR;
 use raftkv_base::{ClusterId, InstanceId, LogIndex, Member, MemberProfile, Members, Moment, NodeId, Role, Term};
 use raftkv_health::Problem;
 use raftkv_interthread::events::KnownMembers;
@@ -45,7 +45,7 @@ use raftkv_interthread::status::NodeCondition;
 use raftkv_raft::{Fetch, Input, ProposeRefused, Proposed, Recovered};
 
 use crate::cluster::availability::no_space_reply;
-use crate::cluster::levels::{level_in_log, why_below_level};
+use crate::cluster::levels::reach_level;
 use crate::cluster::{ClusterState, directory};
 use crate::context::TurnContext;
 use crate::control_flow::ReplicaConfig;
@@ -54,7 +54,7 @@ use crate::members::change::{changed, note_moves, retire_removed};
 use crate::members::list::{StopWaiters, members_reply};
 use crate::members::profiles::{MemberSettings, ProfilePublisher};
 use crate::members::rejoin::{RejoinProgress, RejoinRequester, RejoinRequests};
-use crate::members::rules::{next_step, older_members, too_many_learners, vacated, why_no_promotion, why_unsafe};
+use crate::members::rules::{next_step, too_many_learners, vacated, why_no_promotion, why_unsafe};
 use crate::reply;
 use crate::writes::budget::DataBudget;
 
@@ -201,9 +201,6 @@ impl MembershipManager {
         if turn.cluster.raft().is_changing() {
             return Err(busy(Changing, &Changing.to_string()));
         }
-        if change.peer_urls().is_some() && turn.cluster.level() < PROFILES_LEVEL {
-            return Err(lacks_profiles_level(&turn.cluster));
-        }
         let members = turn.cluster.raft().view().members;
         let Some(wanted) = changed(&members, change, &vacated(turn))? else { return Ok(None) };
         if let MemberChange::Promote { id } = change
@@ -218,13 +215,7 @@ impl MembershipManager {
         }
         let is_unprotected = settings.is_some_and(|settings| !settings.protects_quorum)
             && matches!(change, MemberChange::AddByUrls { .. } | MemberChange::Remove { .. });
-        let why_not = if force || is_unprotected {
-            older_members(&turn.cluster, &wanted, false).map(RefusedChange::other)
-        } else {
-            older_members(&turn.cluster, &wanted, true)
-                .map(RefusedChange::other)
-                .or_else(|| why_unsafe(turn, &members, &wanted, change))
-        };
+        let why_not = if force || is_unprotected { None } else { why_unsafe(turn, &members, &wanted, change) };
         match why_not {
             Some(refused) => Err(refused),
             None => self.propose_members(turn, wanted, effects).map(Some).map_err(|why| match why {
@@ -241,10 +232,9 @@ impl MembershipManager {
         mut wanted: Members,
         effects: &mut Effects,
     ) -> Result<Proposed, ProposeRefused> {
-        if turn.cluster.level() >= MEMBER_CHANGES_LEVEL {
-            note_moves(&turn.cluster.raft().view().members, turn.cluster.raft().members_index(), &mut wanted);
-        }
-        if self.retires_ids && level_in_log(&turn.cluster) >= RETIRED_IDS_LEVEL {
+        reach_level(LEVEL_FLOOR, turn, effects)?;
+        note_moves(&turn.cluster.raft().view().members, turn.cluster.raft().members_index(), &mut wanted);
+        if self.retires_ids {
             retire_removed(&turn.cluster.raft().view().members, &mut wanted);
         }
         turn.step_raft(Input::ChangeMembers(Arc::new(wanted)), effects);
@@ -268,9 +258,7 @@ impl MembershipManager {
         let wanted = next_step(turn, budget)
             .or_else(|| self.rejoin_requests.next_step(turn))
             .or_else(|| self.publisher.next_step(turn));
-        if let Some(wanted) = wanted
-            && older_members(&turn.cluster, &wanted, false).is_none()
-        {
+        if let Some(wanted) = wanted {
             // Without space for the entry, the next tick tries again.
             let _ = self.propose_members(turn, wanted, effects);
         }
@@ -362,14 +350,6 @@ fn without_reason(refusal: Reply) -> RefusedChange {
 
 fn busy(reason: ChangeRefusal, why: &str) -> RefusedChange {
     RefusedChange { reason: Some(reason), ..without_reason(reply::busy(why, None)) }
-}
-
-fn lacks_profiles_level(cluster: &ClusterState) -> RefusedChange {
-    let Some(why) = why_below_level(cluster, PROFILES_LEVEL) else {
-        return busy(LeaderNotReady, &LeaderNotReady.to_string());
-    };
-    let message = format!("peer URLs need this version on all members: {why}");
-    RefusedChange { error: Error::new(ErrorCode::UpgradeNeeded, message), reason: None }
 }
 
 fn unknown_change(cluster: &ClusterState) -> Reply {

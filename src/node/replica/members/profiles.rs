@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raftkv_api::incident::PeerNote;
-use raftkv_base::limits::PROFILES_LEVEL;
 use raftkv_base::url::{Scheme, Url};
 use raftkv_base::{MemberProfile, Members, Moment, NodeId};
 use raftkv_interthread::events::ToNet;
@@ -105,7 +104,7 @@ fn unpublished_profile(cluster: &ClusterState, settings: Option<&MemberSettings>
             MemberProfile { name: format!("node{id}"), ..MemberProfile::unstarted(listed.peer_urls.clone()) }
         }
     };
-    (cluster.level() >= PROFILES_LEVEL && cluster.raft().is_member() && own.check().is_ok()).then_some(own)
+    (cluster.raft().is_member() && own.check().is_ok()).then_some(own)
 }
 
 #[cfg(test)]

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use raftkv_api::incident::PeerNote;
 use raftkv_base::guard::{Guard, mutant};
-use raftkv_base::limits::REJOIN_LEVEL;
 use raftkv_base::{InstanceId, Members, Moment, NodeId, Role};
 use raftkv_health::{DirectoryAdvice, Problem};
 use raftkv_interthread::events::ToNet;
@@ -55,7 +54,6 @@ fn is_ready_to_rejoin(cluster: &ClusterState) -> bool {
     let raft = cluster.raft();
     cluster.directory().may_rejoin
         && raft.role() == Role::Uncounted
-        && cluster.level() >= REJOIN_LEVEL
         && directory::is_new(cluster)
         && raft.has_agreed_state()
         && !raft.is_suspect()
@@ -144,8 +142,7 @@ impl RejoinRequests {
     fn is_due(&self, turn: &TurnContext, id: NodeId, asking: InstanceId) -> bool {
         let Some((replying_directory, since)) = turn.cluster.raft().foreign_directory_of(id) else { return false };
         let is_old_silent = turn.now.since(since) >= self.silence_min && !self.duplicated_at.contains_key(&id);
-        turn.cluster.level() >= REJOIN_LEVEL
-            && (is_majority_ready_without(turn, id) || mutant(Guard::RejoinNeedsMajority))
+        (is_majority_ready_without(turn, id) || mutant(Guard::RejoinNeedsMajority))
             && replying_directory == asking
             && turn.cluster.raft().keeps_up(id)
             && (is_old_silent || mutant(Guard::RejoinAfterSilence))

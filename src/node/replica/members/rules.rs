@@ -5,7 +5,7 @@ use std::time::Duration;
 use raftkv_api::ChangeRefusal::{Lagging, TooManyLearners, VotersMissing};
 use raftkv_api::{MemberChange, RefusedChange};
 use raftkv_base::guard::{Guard, mutant};
-use raftkv_base::limits::{CLUSTER_MEMBERS_MAX, MEMBER_CHANGES_LEVEL};
+use raftkv_base::limits::CLUSTER_MEMBERS_MAX;
 use raftkv_base::words::nodes;
 use raftkv_base::{Joining, Member, Members, NodeId, is_dialable, is_same_address};
 use raftkv_health::Problem;
@@ -19,30 +19,6 @@ use crate::writes::budget::DataBudget;
 
 /// A member that has answered at another address for this long has moved for good.
 const MOVED_AFTER: Duration = Duration::from_secs(3);
-
-/// Why `wanted` needs another version on some members first. `is_strict`: also members count whose version is unknown.
-pub fn older_members(cluster: &ClusterState, wanted: &Members, is_strict: bool) -> Option<String> {
-    if cluster.level() >= MEMBER_CHANGES_LEVEL {
-        return None;
-    }
-    // A learner gets the log only after this node has reached it, and by then its version is known.
-    let mut older = cluster.levels().below(MEMBER_CHANGES_LEVEL, cluster.id(), &wanted.voters);
-    let learners = cluster.levels().below(MEMBER_CHANGES_LEVEL, cluster.id(), &wanted.learners);
-    older.extend(learners.into_iter().filter(|(_, level)| level.is_some()));
-    let named = |is_known: bool| {
-        let ids: Vec<NodeId> =
-            older.iter().filter(|(_, level)| level.is_some() == is_known).map(|(id, _)| *id).collect();
-        nodes(&ids)
-    };
-    if let Some(old) = named(true) {
-        return Some(format!("{old} can't change members with its version of raftkv; update it first"));
-    }
-    let unknown = named(false).filter(|_| is_strict)?;
-    Some(format!(
-        "this node has not reached {unknown} since it started, and does not know whether its version can change members; \
-         remove it first, or use --force"
-    ))
-}
 
 /// Whether the member runs a version that can read every entry of the log. A level counts before it is applied, because the
 /// leader may have appended it without waiting for this member.

@@ -2,7 +2,6 @@
 //! `forwarding` holds the requests that come meanwhile.
 
 use raftkv_api::{Error, ErrorCode, Reply};
-use raftkv_base::limits::MEMBER_CHANGES_LEVEL;
 use raftkv_base::{Moment, NodeId};
 
 use crate::context::TurnContext;
@@ -65,7 +64,7 @@ fn reply_outcome_unknown(transfers: impl Iterator<Item = PendingTransfer>, why: 
 ///
 /// It has the highest `priority` among the fit voters, because the lead would otherwise move a second time.
 pub fn any_successor(turn: &TurnContext, priority: impl Fn(NodeId) -> u32) -> Option<NodeId> {
-    let is_fit = |id| why_no_successor(turn, id).is_none();
+    let is_fit = |id| turn.cluster.raft().why_unfit(turn.now, id).is_none();
     let highest = turn
         .cluster
         .raft()
@@ -79,13 +78,6 @@ pub fn any_successor(turn: &TurnContext, priority: impl Fn(NodeId) -> u32) -> Op
     turn.cluster.raft().successor(turn.now, |id| is_fit(id) && priority(id) == highest)
 }
 
-fn why_no_successor(turn: &TurnContext, id: NodeId) -> Option<&'static str> {
-    let cluster = &turn.cluster;
-    let members = cluster.raft().view().members;
-    let is_older = || !cluster.levels().below(MEMBER_CHANGES_LEVEL, cluster.id(), members.get(id)).is_empty();
-    cluster.raft().why_unfit(turn.now, id).or_else(|| is_older().then_some("its version of raftkv is too old for that"))
-}
-
 /// The successor for a client that asks this leader to hand over to `to`, or to any node.
 pub fn choose_successor(turn: &TurnContext, to: Option<NodeId>) -> Result<NodeId, Error> {
     let (me, members) = (turn.cluster.id(), turn.cluster.raft().view().members);
@@ -93,11 +85,11 @@ pub fn choose_successor(turn: &TurnContext, to: Option<NodeId>) -> Result<NodeId
         Some(id) => vec![id],
         None => members.voters.iter().map(|voter| voter.id).filter(|id| *id != me).collect(),
     };
-    let is_fit = |id| asked.contains(&id) && why_no_successor(turn, id).is_none();
+    let is_fit = |id| asked.contains(&id) && turn.cluster.raft().why_unfit(turn.now, id).is_none();
     if let Some(successor) = turn.cluster.raft().successor(turn.now, is_fit) {
         return Ok(successor);
     }
-    let why = |id: &NodeId| Some(format!("node {id}: {}", why_no_successor(turn, *id)?));
+    let why = |id: &NodeId| Some(format!("node {id}: {}", turn.cluster.raft().why_unfit(turn.now, *id)?));
     let why: Vec<String> = asked.iter().filter_map(why).collect();
     let message = match to {
         Some(_) => format!("the lead stays with node {me}; {}", why.join("; ")),

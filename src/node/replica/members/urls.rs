@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftkv_api::{CommandKind, Instruction, Routine};
-use raftkv_base::limits::{ETCD_LEVEL, KEY_BYTES_MAX};
+use raftkv_base::limits::KEY_BYTES_MAX;
 use raftkv_base::{NodeId, Term};
 
 use crate::context::TurnContext;
@@ -29,7 +29,7 @@ impl MemberUrls {
     }
 
     pub fn tick(&mut self, turn: &mut TurnContext, effects: &mut Effects) {
-        if self.announced.is_empty() || turn.cluster.level() < ETCD_LEVEL || !turn.may_timestamp() {
+        if self.announced.is_empty() || !turn.may_timestamp() {
             return;
         }
         let (term, _) = turn.cluster.raft().term_and_leader();

@@ -1,7 +1,6 @@
 //! Tells the peers this node's limit on the data, once that limit has changed. Each peer may be the next leader. Pure.
 //!
-//! A handshake names the limit too. But a link may last for months, and a peer of an older version ignores the note. That peer
-//! still learns from the heartbeats when this node's memory is nearly full.
+//! A handshake names the limit too. But a link may last for months.
 
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 //!
 //! In each round, every member sends a fitness report to every other member. The reports measure the round trips, and carry the
 //! sender's [`Fitness`]. The leader compares the voters, and starts an ordinary leadership transfer. So no safety depends on
-//! this module. An older version sends no reports, and is never chosen.
+//! this module.
 //!
 //! With `RUST_LOG=info,raftkv_replica::placement=trace`, a node logs its scheduling delay and its round trip.
 //!

@@ -178,7 +178,7 @@ impl PendingReads {
             let reply = match Permit::new(store.view(), recipient.caller(), &request) {
                 _ if has_diverged => Some(reply::read_of_wrong_state(turn.cluster.id(), leader.clone())),
                 Err(refusal) => Some(Reply { result: Err(refusal), leader: leader.clone() }),
-                Ok(permit) => replying::read(&turn.cluster, &turn.state, &mut clock, &permit, leader.clone()),
+                Ok(permit) => replying::read(&turn.state, &mut clock, &permit, leader.clone()),
             };
             match reply {
                 Some(reply) => effects.reply(recipient, reply),

@@ -7,8 +7,6 @@ use raftkv_base::Moment;
 use raftkv_interthread::reads::{Permit, routine_outcome};
 use raftkv_kv::{LeaseEnds, View};
 
-use crate::cluster::ClusterState;
-use crate::cluster::levels::why_no_history;
 use crate::control_flow::route::{ReadRoute, Route};
 use crate::state_machine::StateMachine;
 use crate::time::ClusterTime;
@@ -38,7 +36,6 @@ impl ReadClock<'_> {
 
 /// Answers a confirmed read. `None`: the reply needs more than the state and the cluster time.
 pub(super) fn read(
-    cluster: &ClusterState,
     state: &StateMachine,
     clock: &mut ReadClock<'_>,
     permit: &Permit<'_, Request>,
@@ -47,10 +44,7 @@ pub(super) fn read(
     let Route::Read(route) = Route::from_request(permit.read()) else { return None };
     let view = permit.view();
     let result = match route {
-        ReadRoute::Keys => return Some(raftkv_interthread::reads::reply(permit, leader)),
-        ReadRoute::Changes => {
-            return why_no_history(cluster).or_else(|| Some(raftkv_interthread::reads::reply(permit, leader)));
-        }
+        ReadRoute::Keys | ReadRoute::Changes => return Some(raftkv_interthread::reads::reply(permit, leader)),
         ReadRoute::KeyTimeLeft(key) => clock.time_left(view, |now_ms| view.key_time_left(key, now_ms)),
         ReadRoute::LeaseTimeLeft(lease) => clock.time_left(view, |now_ms| view.lease_time_left(lease, now_ms)),
         ReadRoute::Routine(routine) => routine_outcome(match routine.root() {
@@ -61,10 +55,7 @@ pub(super) fn read(
             }
         }),
         // The watch engine takes this reply as the confirmation, and then serves the call.
-        ReadRoute::WatchSet => match why_no_history(cluster) {
-            Some(refusal) => return Some(refusal),
-            None => Ok(Outcome::WatchSet { revision: view.revision(), page: Box::default() }),
-        },
+        ReadRoute::WatchSet => Ok(Outcome::WatchSet { revision: view.revision(), page: Box::default() }),
     };
     Some(Reply { result, leader })
 }

@@ -1,31 +1,25 @@
 //! Freezes the applied state for a snapshot or a backup.
 
 use raftkv_base::guard::{Guard, mutant};
-use raftkv_base::limits::{ETCD_LEVEL, LEASES_MAX, ROUTINES_LEVEL, SNAPSHOTS_LEVEL};
+use raftkv_base::limits::{LEVEL_FLOOR, SNAPSHOTS_LEVEL};
 use raftkv_health::wording::without_snapshot;
 use raftkv_kv::{Frozen, Store};
 use raftkv_raft::EntryId;
 
 use crate::cluster::ClusterState;
-use crate::cluster::levels::why_no_level;
 use crate::context::TurnContext;
 use crate::jobs::{FrozenState, StateCopy};
 
-/// A copy of the applied state. `None`: not all members can read a log that begins with a snapshot, or this node's
-/// state is known to be wrong.
+/// A copy of the applied state. `None`: the data have no feature level yet, or this node's state is known to be wrong.
 pub fn freeze_for_snapshot(turn: &TurnContext) -> Option<FrozenState> {
     let freeze = if mutant(Guard::AuxiliaryStateInSnapshot) { Store::freeze_for_backup } else { Store::freeze };
     freeze_with(turn, freeze).map(StateCopy::describe)
 }
 
-/// The state for a client's image. An image has no sessions, so older versions can restore it unless a value is too large,
-/// the cluster has too many leases, or it has had users.
+/// The state for a client's image. An image has nothing from a level above the floor, so the previous release can restore it.
 pub fn freeze_for_image(turn: &TurnContext) -> Option<StateCopy> {
     let mut frozen = freeze_with(turn, Store::freeze_for_backup)?;
-    if !turn.state.has_had_users() && turn.state.store().view().lease_count() <= LEASES_MAX {
-        let needed = if turn.state.store().may_exceed_old_limit() { ETCD_LEVEL } else { ROUTINES_LEVEL };
-        frozen.level = frozen.level.min(needed);
-    }
+    frozen.level = frozen.level.min(LEVEL_FLOOR);
     Some(frozen)
 }
 
@@ -68,10 +62,7 @@ pub fn why_no_snapshot(cluster: &ClusterState) -> Option<String> {
     if cluster.lacks_snapshot() {
         return Some(without_snapshot(&format!("the disk of node {id}")));
     }
-    if cluster.raft().lacks_state() {
-        return Some(why_incomplete(cluster));
-    }
-    why_no_level(cluster)
+    cluster.raft().lacks_state().then(|| why_incomplete(cluster))
 }
 
 /// The state comes from another node, and is not there yet.

@@ -1,7 +1,7 @@
 //! The cluster's time, and the entries that make keys expire.
 
 use raftkv_api::{Action, Command, CommandKind, Envelope, Instruction, LeaseCommand, Lifetime};
-use raftkv_base::limits::{ETCD_LEVEL, EXPIRY_LEVEL};
+use raftkv_base::limits::ETCD_LEVEL;
 
 use super::*;
 
@@ -27,7 +27,7 @@ fn await_proposal(rig: &mut Rig) -> u64 {
 
 #[test]
 fn a_key_stays_until_the_leaders_entry_is_applied() {
-    let mut rig = leader_at(EXPIRY_LEVEL);
+    let mut rig = leader_at(LEVEL_FLOOR);
     rig.ask(put_for(100));
     assert_eq!((await_proposal(&mut rig), rig.replica.store().view().len()), (110, 1));
     assert!(envelopes(rig.tick()).is_empty(), "one entry is enough");
@@ -37,7 +37,7 @@ fn a_key_stays_until_the_leaders_entry_is_applied() {
 
 #[test]
 fn an_idle_leader_plans_to_wake_for_an_expiry_before_its_next_heartbeat() {
-    let mut rig = leader_at(EXPIRY_LEVEL);
+    let mut rig = leader_at(LEVEL_FLOOR);
     rig.ask(put_for(100));
     commit(&mut rig);
     let put_at = rig.now;
@@ -50,19 +50,19 @@ fn an_idle_leader_plans_to_wake_for_an_expiry_before_its_next_heartbeat() {
 
 #[test]
 fn an_idle_log_gets_timestamps_while_a_key_can_expire() {
-    let mut rig = leader_at(EXPIRY_LEVEL);
+    let mut rig = leader_at(LEVEL_FLOOR);
     rig.ask(put_for(8000));
     assert_eq!(await_proposal(&mut rig), 1000);
 }
 
 #[test]
 fn a_peer_that_connects_gets_a_timestamp_at_once() {
-    let mut rig = leader_at(EXPIRY_LEVEL);
+    let mut rig = leader_at(LEVEL_FLOOR);
     rig.ask(put_for(8000));
     commit(&mut rig);
     let link_up = FromNet::LinkUp {
         peer: node(2),
-        level: EXPIRY_LEVEL,
+        level: LEVEL_FLOOR,
         hold: None,
         data_bytes_max: 0,
         instance: instance(2),
@@ -76,21 +76,16 @@ fn a_peer_that_connects_gets_a_timestamp_at_once() {
 #[test]
 fn a_new_leader_writes_no_timestamp_before_it_has_applied_the_older_entries() {
     let mut rig = Rig::start(0);
+    rig.assume_floor();
     rig.win([(2, false), (3, false)]);
     assert_eq!(envelopes(rig.ask(put()))[0].cluster_time_ms, 0);
     commit(&mut rig);
     assert_ne!(envelopes(rig.ask(put()))[0].cluster_time_ms, 0);
 }
 
-#[test]
-fn a_cluster_with_an_older_member_takes_no_lifetime() {
-    let mut rig = leader_at(EXPIRY_LEVEL - 1);
-    assert_eq!(code(replies(&rig.ask(put_for(100)))[0].1), Some(ErrorCode::UpgradeNeeded));
-}
-
 /// The first command of a leader that had a lease of 1 s, and then has known no leader for `leaderless_ms`.
-fn first_command_after_outage(level: u32, leaderless_ms: u64) -> CommandKind {
-    let mut rig = leader_at(level);
+fn first_command_after_outage(leaderless_ms: u64) -> CommandKind {
+    let mut rig = leader_at(LEVEL_FLOOR);
     rig.ask(Request::Lease(LeaseCommand::Grant { ttl: Duration::from_secs(1) }));
     commit(&mut rig);
     rig.receive(2, 3, Body::AppendAccepted { matched: LogIndex::ZERO, round: 0 });
@@ -114,9 +109,8 @@ fn first_command_after_outage(level: u32, leaderless_ms: u64) -> CommandKind {
 #[test]
 fn after_a_long_outage_the_leader_extends_the_leases_before_any_expires() {
     let is_extension = |kind| matches!(kind, CommandKind::Routine(routine) if matches!(routine.root(), Instruction::ExtendLeases { .. }));
-    assert!(is_extension(first_command_after_outage(ETCD_LEVEL, 1900)), "the election timeout counts too");
-    assert_eq!(first_command_after_outage(ETCD_LEVEL, 500), CommandKind::Expire);
-    assert_eq!(first_command_after_outage(ETCD_LEVEL - 1, 3000), CommandKind::Expire);
+    assert!(is_extension(first_command_after_outage(1900)), "the election timeout counts too");
+    assert_eq!(first_command_after_outage(500), CommandKind::Expire);
 }
 
 #[test]

@@ -3,7 +3,6 @@
 use raftkv_api::Instruction;
 use raftkv_api::incident::{HistoryReport, PeerNote, StorageCapacity};
 use raftkv_base::SpaceShortage;
-use raftkv_base::limits::LEAN_STORAGE_LEVEL;
 
 use super::*;
 use crate::{HistoryBudget, MemoryUse};
@@ -28,7 +27,7 @@ pub(super) fn flooded_leader(level: u32) -> Rig {
 }
 
 fn full_leader() -> Rig {
-    let mut rig = flooded_leader(LEAN_STORAGE_LEVEL);
+    let mut rig = flooded_leader(LEVEL_FLOOR);
     assert_trims_to(&mut rig, BUDGET);
     rig
 }
@@ -72,17 +71,6 @@ fn is_added(rig: &mut Rig, key: usize) -> bool {
 }
 
 #[test]
-fn the_fixed_share_holds_until_the_last_member_is_upgraded() {
-    let mut rig = flooded_leader(LEAN_STORAGE_LEVEL - 1);
-    assert_eq!(sent_report(rig.tick()), None);
-    assert_trims_to(&mut rig, SHARE);
-    rig.on_net(link_up_with(5, LEAN_STORAGE_LEVEL, 0));
-    rig.tick();
-    flood(&mut rig);
-    assert_trims_to(&mut rig, BUDGET);
-}
-
-#[test]
 fn the_history_gives_way_until_the_data_have_their_whole_limit() {
     let mut rig = full_leader();
     for key in 0..19 {
@@ -109,7 +97,7 @@ fn only_a_compaction_extends_the_history_beyond_the_options() {
 
 /// A leader with an age limit of a minute. Only the compactions keep its history above its limit of [`SHARE`].
 fn compacted_leader(limits: HistoryBudget, compactions: u64) -> Rig {
-    let mut rig = flooded_leader(LEAN_STORAGE_LEVEL);
+    let mut rig = flooded_leader(LEVEL_FLOOR);
     rig.replica =
         rig.replica.keeping_history(HistoryBudget { bytes_max: SHARE, age_max: Duration::from_secs(60), ..limits });
     for revision in 1..=compactions {
@@ -184,7 +172,7 @@ fn a_full_history_is_no_problem_if_its_revisions_are_compacted() {
 #[test]
 fn a_member_without_a_report_counts_with_its_announced_limit() {
     let mut rig = full_leader();
-    rig.on_net(link_up_with(5, LEAN_STORAGE_LEVEL, DATA_LIMIT / 2));
+    rig.on_net(link_up_with(5, LEVEL_FLOOR, DATA_LIMIT / 2));
     assert_trims_to(&mut rig, BUDGET / 2);
 }
 
@@ -284,7 +272,7 @@ fn short_memory_costs_a_long_history_before_it_costs_a_put() {
 fn the_reported_limit_is_the_one_at_which_the_leader_trims() {
     use raftkv_api::HistoryLimitKind::{HistoryMib, Room};
     for (bytes_max, limit_bytes, limited_by) in [(50_000, 50_000, HistoryMib), (u64::MAX, BUDGET, Room)] {
-        let mut rig = flooded_leader(LEAN_STORAGE_LEVEL);
+        let mut rig = flooded_leader(LEVEL_FLOOR);
         rig.replica = rig.replica.keeping_history(HistoryBudget { bytes_max, ..HistoryBudget::default() });
         assert_trims_to(&mut rig, limit_bytes);
         let retention = rig.replica.data_in_memory().history_retention.unwrap();

@@ -11,7 +11,7 @@ use super::snapshot_requests::following;
 use super::snapshots::without_state;
 use super::{code, read_index_token, replies};
 use crate::jobs::NodeRequest;
-use crate::testing::{Rig, link_up, node, noop};
+use crate::testing::{Rig, node, noop};
 use crate::{Effects, MemoryUse};
 
 fn ask(rig: &mut Rig) -> Effects {
@@ -70,12 +70,6 @@ fn a_node_without_a_right_state_gives_no_image_and_asks_no_other_node() {
     empty.follow();
     let (code, why) = refusal(&ask(&mut empty));
     assert!(code == ErrorCode::NoSnapshot && why.contains("no snapshot on the disk of node 1 is sound"), "{why}");
-
-    let mut old = Rig::start(0);
-    old.follow();
-    (2..=5).for_each(|peer| drop(old.on_net(link_up(peer))));
-    let (code, why) = refusal(&ask(&mut old));
-    assert!(code == ErrorCode::NoSnapshot && why.contains("a newer version of raftkv must run on"), "{why}");
 }
 
 /// While a frozen copy exists, a node without memory makes the leader refuse all puts. Clients repeat their requests.
@@ -137,11 +131,11 @@ fn requests_about_a_node_itself_are_not_answered_for_another_node() {
     }
 }
 
-/// Version 0.2.0 refuses to restore a backup of a higher level.
+/// The previous release refuses to restore a backup of a higher level.
 #[test]
-fn an_image_names_no_level_above_that_of_routines() {
+fn an_image_names_no_level_above_the_floor() {
     let rig = super::leader_at(raftkv_base::limits::PEER_PROTOCOL_LEVEL);
-    assert_eq!(rig.replica.freeze_for_image().unwrap().level, 8);
+    assert_eq!(rig.replica.freeze_for_image().unwrap().level, raftkv_base::limits::LEVEL_FLOOR);
 }
 
 fn ask_for_stale(rig: &mut Rig) -> Effects {

@@ -6,7 +6,7 @@ use raftkv_api::{
     RoutineCondition,
 };
 use raftkv_base::LeaseId;
-use raftkv_base::limits::{HEARTBEAT_INTERVAL, KEPT_GRACE_LEVEL, LOGGED_RENEWALS_LEVEL, MARKED_LEASES_LEVEL};
+use raftkv_base::limits::HEARTBEAT_INTERVAL;
 
 use super::access::{add_user, ask_as, change, codes};
 use super::expiry::envelopes;
@@ -98,7 +98,7 @@ fn reported_ms(rig: &mut Rig) -> u64 {
 
 /// Its [`LEASE`] has been renewed without a write until now, long after its deadline in the log.
 fn leader_with_holder() -> Rig {
-    leader_with_holder_at(MARKED_LEASES_LEVEL)
+    leader_with_holder_at(LEVEL_FLOOR)
 }
 
 fn leader_with_holder_at(level: u32) -> Rig {
@@ -157,21 +157,10 @@ fn a_dead_holders_lease_ends_on_time() {
 
 #[test]
 fn the_first_keep_alive_goes_through_the_log() {
-    let mut rig = leader_at(MARKED_LEASES_LEVEL);
+    let mut rig = leader_at(LEVEL_FLOOR);
     write(&mut rig, grant(TTL_MS));
     pass(&mut rig, 500);
     write(&mut rig, KEEP);
-    assert_eq!(remaining_ms(&mut rig), TTL_MS);
-}
-
-#[test]
-fn a_cluster_with_an_older_member_logs_each_keep_alive() {
-    let mut rig = leader_at(MARKED_LEASES_LEVEL - 1);
-    write(&mut rig, grant(TTL_MS));
-    for _ in 0..3 {
-        pass(&mut rig, 500);
-        write(&mut rig, KEEP);
-    }
     assert_eq!(remaining_ms(&mut rig), TTL_MS);
 }
 
@@ -238,7 +227,7 @@ fn a_keep_alive_that_comes_in_time_saves_its_lease_during_the_confirmation() {
 
 #[test]
 fn a_keep_alive_whose_confirmation_outlasts_the_ttl_goes_through_the_log() {
-    let mut rig = leader_at(MARKED_LEASES_LEVEL);
+    let mut rig = leader_at(LEVEL_FLOOR);
     write(&mut rig, grant(200));
     write(&mut rig, KEEP);
     rig.now = rig.now + Duration::from_millis(150);
@@ -323,7 +312,7 @@ fn a_long_entry_does_not_extend_the_lease_of_a_silent_holder() {
 
 #[test]
 fn a_long_entry_revives_no_lease_whose_end_is_in_the_log() {
-    let mut rig = leader_at(MARKED_LEASES_LEVEL);
+    let mut rig = leader_at(LEVEL_FLOOR);
     fill_for_long_delete(&mut rig);
     write(&mut rig, grant(TTL_MS));
     // The leader looks at the newest mark again after the delete.
@@ -342,7 +331,7 @@ fn a_long_entry_revives_no_lease_whose_end_is_in_the_log() {
 
 #[test]
 fn a_first_keep_alive_that_waits_for_a_long_entry_counts_from_its_reply() {
-    let mut rig = leader_at(MARKED_LEASES_LEVEL);
+    let mut rig = leader_at(LEVEL_FLOOR);
     let ttl_ms = 2 * STEP_MS;
     write(&mut rig, grant(ttl_ms));
     begin_long_delete(&mut rig);
@@ -359,7 +348,7 @@ fn a_first_keep_alive_that_waits_for_a_long_entry_counts_from_its_reply() {
 
 #[test]
 fn a_keep_alive_that_waits_for_a_long_entry_gets_its_ttl_while_another_lease_ends() {
-    let mut rig = leader_at(MARKED_LEASES_LEVEL);
+    let mut rig = leader_at(LEVEL_FLOOR);
     fill_for_long_delete(&mut rig);
     let abandoned = LeaseId(8);
     write(&mut rig, Instruction::Grant { id: abandoned, ttl_ms: TTL_MS }.into());
@@ -455,7 +444,7 @@ fn a_failover_gives_a_full_ttl_and_the_next_failover_gives_nothing() {
 
 #[test]
 fn an_outage_after_a_failover_gives_one_grace_period() {
-    let mut rig = leader_with_holder_at(KEPT_GRACE_LEVEL);
+    let mut rig = leader_with_holder_at(LEVEL_FLOOR);
     fail_over(&mut rig);
     commit_all(&mut rig);
     for is_live in [true, false] {
@@ -475,7 +464,7 @@ fn an_outage_after_a_failover_gives_one_grace_period() {
 
 #[test]
 fn a_write_reads_the_exact_time_of_a_lease_and_does_not_lengthen_it() {
-    let mut rig = leader_with_holder_at(LOGGED_RENEWALS_LEVEL);
+    let mut rig = leader_with_holder_at(LEVEL_FLOOR);
     write(&mut rig, Action::put_expiring("k", "v", Lifetime::Lease(LEASE)).into_request(Vec::new()));
     pass(&mut rig, 500);
     let left = RoutineCondition::Ttl { key: "k".into(), how: Comparison::Equal, ms: Some(TTL_MS.cast_signed() - 500) };
@@ -490,7 +479,7 @@ fn a_write_reads_the_exact_time_of_a_lease_and_does_not_lengthen_it() {
 
 #[test]
 fn a_write_that_reads_the_time_of_a_lease_behind_a_long_entry_does_not_lengthen_it() {
-    let mut rig = leader_with_holder_at(LOGGED_RENEWALS_LEVEL);
+    let mut rig = leader_with_holder_at(LEVEL_FLOOR);
     write(&mut rig, Action::put_expiring("held", "v", Lifetime::Lease(LEASE)).into_request(Vec::new()));
     begin_long_delete(&mut rig);
     pass_stalled(&mut rig, STEP_MS);
@@ -506,7 +495,7 @@ fn a_write_that_reads_the_time_of_a_lease_behind_a_long_entry_does_not_lengthen_
 
 #[test]
 fn a_new_leader_logs_keep_alives_until_it_has_removed_the_marks() {
-    let mut rig = leader_at(MARKED_LEASES_LEVEL);
+    let mut rig = leader_at(LEVEL_FLOOR);
     write(&mut rig, grant(TTL_MS));
     write(&mut rig, KEEP);
     fail_over(&mut rig);
@@ -552,7 +541,7 @@ fn the_leader_forgets_a_revoked_lease_before_its_end() {
 
 #[test]
 fn each_keep_alive_needs_its_permission() {
-    let mut rig = leader_at(MARKED_LEASES_LEVEL);
+    let mut rig = leader_at(LEVEL_FLOOR);
     rig.replica = rig.replica.guarded(AccessSettings { certifies_peers: true, ..AccessSettings::default() });
     let users = [add_user("root", &["root"]), add_user("ann", &[]), add_user("bob", &[])];
     for step in users.into_iter().chain([AccessChange::SetMode(AccessMode::On)]) {

@@ -3,7 +3,7 @@
 use raftkv_api::protobuf::encode_envelope;
 use raftkv_api::{Command, CommandKind, Envelope, Expiry, Instruction, LeaseCommand, LeaseResult, WriteGroup, WriteId};
 use raftkv_base::LeaseId;
-use raftkv_base::limits::{EXPIRED_KEYS_MAX, EXPIRY_OVERHEAD_BYTES, LEASES_MAX, MANY_LEASES_LEVEL};
+use raftkv_base::limits::{EXPIRED_KEYS_MAX, EXPIRY_OVERHEAD_BYTES};
 
 use super::*;
 use crate::RetentionPolicy;
@@ -103,7 +103,7 @@ fn a_revocation_whose_keys_stay_too_long_has_an_unknown_outcome() {
 /// A leader whose limit on the data, or else whose quota, holds 1,000 leases.
 fn small_leader(has_quota: bool) -> Rig {
     let bytes = Some(1000 * EXPIRY_OVERHEAD_BYTES as u64);
-    let mut rig = leader_at(MANY_LEASES_LEVEL);
+    let mut rig = leader_at(LEVEL_FLOOR);
     rig.replica = if has_quota {
         rig.replica.retaining(Some(RetentionPolicy { quota_bytes: bytes, auto_compaction: None }))
     } else {
@@ -151,20 +151,4 @@ fn a_full_store_still_grants_a_few_leases() {
     let fill = |key: usize| Request::Write(Operation::Put { key: key.to_string().into(), value: vec![0; 1000].into() });
     assert!((0..1000).any(|key| call(&mut rig, fill(key)).result.is_err()));
     assert_eq!((0..1000).take_while(|_| call(&mut rig, GRANT).result.is_ok()).count(), 50);
-}
-
-#[test]
-fn a_cluster_with_an_older_member_keeps_the_fixed_limit_and_names_that_member() {
-    let mut rig = leader_at(MANY_LEASES_LEVEL - 1);
-    for first in (0..LEASES_MAX as u64).step_by(10_000) {
-        call(&mut rig, grants(first + 1..=first + 10_000)).result.unwrap();
-    }
-    for write in [GRANT, Instruction::CompareInSlices.into()] {
-        let error = call(&mut rig, write).result.unwrap_err();
-        assert!(error.code == ErrorCode::UpgradeNeeded && error.message.contains("node 5"), "{error}");
-    }
-    rig.on_net(link_up_with(5, MANY_LEASES_LEVEL, 0));
-    rig.tick();
-    call(&mut rig, GRANT).result.unwrap();
-    assert_eq!(rig.replica.store().view().lease_count(), LEASES_MAX + 1);
 }

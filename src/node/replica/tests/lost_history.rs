@@ -15,7 +15,7 @@ use crate::{HistoryBudget, MemoryUse};
 const LOST_UNTIL: Revision = Revision(3000);
 
 fn leader_without_history() -> Rig {
-    let mut rig = flooded_leader(LEAN_STORAGE_LEVEL);
+    let mut rig = flooded_leader(LEVEL_FLOOR);
     let mut frozen = rig.replica.store().freeze();
     frozen.take_history();
     let mut builder = StoreBuilder::new(LOST_UNTIL).level_and_time(LEAN_STORAGE_LEVEL, 0);
@@ -135,7 +135,7 @@ fn a_node_asks_its_peers_in_turn_until_it_has_its_history_back() {
     fetch_from(&mut rig, leader_without_history(), second);
     let third = request_after(&mut rig, Duration::from_millis(50)).unwrap();
     assert!(shows_loss(&mut rig));
-    fetch_from(&mut rig, flooded_leader(LEAN_STORAGE_LEVEL), third);
+    fetch_from(&mut rig, flooded_leader(LEVEL_FLOOR), third);
     assert!((0..5).any(|_| rig.tick().is_history_refilled));
     assert_eq!(rig.replica.store().view().oldest_revision(), Revision::ZERO);
     assert!(!shows_loss(&mut rig));
@@ -144,7 +144,7 @@ fn a_node_asks_its_peers_in_turn_until_it_has_its_history_back() {
 #[test]
 fn a_node_without_space_cancels_its_refill() {
     let (mut rig, request) = asking_node(Some(100_000));
-    fetch_from(&mut rig, flooded_leader(LEAN_STORAGE_LEVEL), request);
+    fetch_from(&mut rig, flooded_leader(LEVEL_FLOOR), request);
     assert!((0..9).all(|_| request_after(&mut rig, Duration::from_secs(1)).is_none()));
     assert!(shows_loss(&mut rig));
 }
@@ -164,6 +164,6 @@ fn a_refill_that_had_no_space_to_begin_begins_soon_after_the_shortage() {
 fn a_node_with_256_mebibytes_refills_the_fixed_share_of_its_history() {
     let (mut rig, request) = asking_node(Some(150 << 20));
     rig.turn(|replica, effects| replica.on_resident(MemoryUse { resident: 30 << 20, limit: 256 << 20 }, effects));
-    fetch_from(&mut rig, flooded_leader(LEAN_STORAGE_LEVEL), request);
+    fetch_from(&mut rig, flooded_leader(LEVEL_FLOOR), request);
     assert!((0..5).any(|_| rig.tick().is_history_refilled));
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raftkv_api::{ChangeRefusal, MemberChange, MemberRole, Outcome, Request};
-use raftkv_base::limits::{HEARTBEAT_INTERVAL, PEER_PROTOCOL_LEVEL};
+use raftkv_base::limits::{HEARTBEAT_INTERVAL, LEVEL_FLOOR, PEER_PROTOCOL_LEVEL};
 use raftkv_base::{EntryKind, InstanceId, Member, Space, Term};
 use raftkv_interthread::events::{FromNet, ToNet};
 use raftkv_raft::{Body, Message, StateDigest};
@@ -181,7 +181,7 @@ fn a_learner_without_a_directory_blocks_the_level_once_it_has_announced_an_older
 
 #[test]
 fn a_silent_learner_with_a_directory_blocks_the_level() {
-    for (directory, level) in [(None, PEER_PROTOCOL_LEVEL), (Some(instance(6)), 0)] {
+    for (directory, level) in [(None, PEER_PROTOCOL_LEVEL), (Some(instance(6)), LEVEL_FLOOR)] {
         let mut rig = Rig::start(0);
         let mut listed = members();
         listed.learners.push(Member { id: node(6), instance: directory, address: "h:6".into() });
@@ -215,7 +215,7 @@ fn the_log_gets_a_new_address_when_the_member_has_answered_there_for_a_while() {
     assert_eq!(noted_after(Duration::from_secs(3), false), "h:2", "it may be another name of the same address");
 }
 
-/// Its silence would otherwise keep the cluster from changing members for ever.
+/// Its silence would otherwise keep the cluster at the floor for ever.
 #[test]
 fn a_member_that_was_never_heard_can_be_removed_and_then_the_level_rises() {
     let mut rig = Rig::start(0);
@@ -223,10 +223,7 @@ fn a_member_that_was_never_heard_can_be_removed_and_then_the_level_rises() {
     for peer in 2..=4 {
         rig.on_net(link_up_with(peer, PEER_PROTOCOL_LEVEL, 0));
     }
-    let change = |id| Request::ChangeMembers { change: MemberChange::Remove { id: node(id) }, force: false };
-    let refused = rig.ask(change(4)).net;
-    assert!(format!("{refused:?}").contains("has not reached node 5 since it started"), "{refused:?}");
-    rig.ask(change(5));
+    rig.ask(Request::ChangeMembers { change: MemberChange::Remove { id: node(5) }, force: false });
     for _ in 0..4 {
         let matched = rig.replica.view().last;
         for voter in [2, 3, 4] {

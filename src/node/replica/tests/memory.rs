@@ -48,7 +48,7 @@ fn a_lower_limit_of_any_voter_refuses_growth_and_trims_the_history_until_it_rise
         rig.tick();
     };
     for set_limit in [of_leader, of_follower] {
-        let mut rig = flooded_leader(LEAN_STORAGE_LEVEL);
+        let mut rig = flooded_leader(LEVEL_FLOOR);
         set_limit(&mut rig, 100_000);
         assert!(is_added(&mut rig, "a") && history_bytes(&rig) > 50_000);
         set_limit(&mut rig, 20_000);
@@ -61,7 +61,7 @@ fn a_lower_limit_of_any_voter_refuses_growth_and_trims_the_history_until_it_rise
 
 #[test]
 fn a_sample_of_the_memory_publishes_the_spare_memory_and_a_history_that_drops_recent_writes() {
-    let mut rig = flooded_leader(LEAN_STORAGE_LEVEL);
+    let mut rig = flooded_leader(LEVEL_FLOOR);
     rig.replica.on_memory_limits(limits_of(1000 * MB));
     let sample = |rig: &mut Rig| {
         let memory = MemoryUse { resident: 300 * MB, limit: 1000 * MB };
@@ -89,7 +89,7 @@ impl ListPart for ListOfAllKeys {
 #[test]
 fn a_defragmentation_ends_an_open_list_only_if_its_copies_do_not_fit_and_buffers_cause_none() {
     for (limit, buffer_bytes, is_ended) in [(100 * MB, 0, false), (MB, 0, true), (MB, MB, false)] {
-        let mut rig = flooded_leader(LEAN_STORAGE_LEVEL);
+        let mut rig = flooded_leader(LEVEL_FLOOR);
         assert!(is_added(&mut rig, "a"));
         let mut list = rig.shared.open_lists.open();
         list.park(Box::new(ListOfAllKeys), 0);
@@ -196,7 +196,7 @@ fn data_beyond_the_memory_stop_a_replay_but_not_a_voter_that_has_caught_up() {
 #[test]
 fn the_assured_share_of_the_sockets_costs_no_put() {
     let is_admitted = |(resident_mb, socket_mb): (u64, u64)| {
-        let mut rig = flooded_leader(LEAN_STORAGE_LEVEL);
+        let mut rig = flooded_leader(LEVEL_FLOOR);
         rig.replica.on_memory_limits(limits_of(1000 * MB));
         rig.shared.memory.socket_bytes.replace(&mut 0, (socket_mb * MB) as usize);
         // These buffers explain the resident memory, so the node expects nothing from a defragmentation.

@@ -39,6 +39,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_api::{ErrorCode, IfNotLeading, Operation, Outcome, Reply, Request, Written};
+use raftkv_base::limits::LEVEL_FLOOR;
 use raftkv_base::{ClusterId, EntryKind, LogIndex, Moment, Revision, Space, Term, limits};
 use raftkv_interthread::events::{FromNet, Origin, RedisMark, ToNet};
 use raftkv_raft::{Acked, Body, Check, DiskEvent, Message, Recovered, StateDigest};
@@ -57,7 +58,7 @@ fn replies(effects: &Effects) -> Vec<(u64, &Reply)> {
 /// A leader whose last peer knows only `level`.
 fn leader_at(level: u32) -> Rig {
     let mut rig = Rig::start(0);
-    rig.lead();
+    rig.lead_below_floor();
     for peer in 2..=5 {
         rig.on_net(link_up_with(peer, if peer == 5 { level } else { limits::PEER_PROTOCOL_LEVEL }, 0));
     }

@@ -5,9 +5,13 @@ use raftkv_base::LeaseId;
 
 use super::*;
 
-/// A throttled leader, whose queue holds one put. At its feature level, each keep-alive needs an entry.
+/// A throttled leader, whose queue holds one put.
 fn collecting_leader() -> Rig {
-    let mut rig = leader_at(limits::EXPIRY_LEVEL);
+    let mut rig = leader_at(LEVEL_FLOOR);
+    // The first keep-alive of this lease needs an entry.
+    rig.ask(raftkv_api::Instruction::Grant { id: LeaseId(7), ttl_ms: 60_000 }.into());
+    commit(&mut rig);
+    rig.now = rig.now + std::time::Duration::from_millis(20);
     rig.throttle();
     assert!(appends(&rig.ask(put())), "the first write after a pause does not wait");
     assert!(!appends(&rig.ask(put())));
@@ -41,13 +45,13 @@ fn a_keep_alive_and_a_full_entry_end_the_wait() {
 
 #[test]
 fn without_a_quota_each_read_asks_for_its_confirmation_at_once() {
-    let mut rig = leader_at(limits::EXPIRY_LEVEL);
+    let mut rig = leader_at(LEVEL_FLOOR);
     assert!((0..3).all(|_| opened_round(&rig.ask(get())).is_some()));
 }
 
 #[test]
 fn the_reads_of_several_turns_share_one_round_under_a_quota() {
-    let mut rig = leader_at(limits::EXPIRY_LEVEL);
+    let mut rig = leader_at(LEVEL_FLOOR);
     rig.throttle();
     assert_eq!([(); 3].map(|()| opened_round(&rig.ask(get())).is_some()), [true, false, false]);
     rig.now = rig.replica.collects_until().unwrap();
@@ -79,7 +83,7 @@ fn a_deposed_leader_forwards_its_waiting_writes() {
     rig.append(3, 3, (2, 2), Vec::new(), 2);
     assert_eq!(rig.replica.collects_writes_until(), None);
     assert!(matches!(
-        rig.replica.locate(|at| at == crate::testing::client(2)),
+        rig.replica.locate(|at| at == crate::testing::client(3)),
         Some(crate::RequestLocation::Forwarded { .. })
     ));
 }

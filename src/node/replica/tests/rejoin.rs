@@ -98,14 +98,13 @@ fn no_rejoin_begins_while_a_voter_is_down_that_must_commit_it() {
 }
 
 #[test]
-fn a_directory_gets_no_vote_if_it_lags_or_does_not_ask_or_a_member_is_too_old() {
-    for (level, five) in [
-        (PEER_PROTOCOL_LEVEL, NodeFive { keeps_up: false, ..REJOINING }),
-        (PEER_PROTOCOL_LEVEL, NodeFive { asks: false, ..REJOINING }),
-        (PEER_PROTOCOL_LEVEL, NodeFive { directory: InstanceId(205), ..REJOINING }),
-        (REJOIN_LEVEL - 1, REJOINING),
+fn a_directory_gets_no_vote_if_it_lags_or_does_not_ask() {
+    for five in [
+        NodeFive { keeps_up: false, ..REJOINING },
+        NodeFive { asks: false, ..REJOINING },
+        NodeFive { directory: InstanceId(205), ..REJOINING },
     ] {
-        assert_eq!(run(&mut leader_at(level), REJOIN_SILENCE_MIN + 2 * SECOND, five), []);
+        assert_eq!(run(&mut leader_at(PEER_PROTOCOL_LEVEL), REJOIN_SILENCE_MIN + 2 * SECOND, five), []);
     }
 }
 

@@ -1,7 +1,7 @@
 //! Routines on their way through a leader's log.
 
 use raftkv_api::{Instruction, InstructionResult};
-use raftkv_base::limits::{ROUTINES_LEVEL, UNAPPLIED_COPIES_BYTES_MAX, VALUE_BYTES_MAX};
+use raftkv_base::limits::{UNAPPLIED_COPIES_BYTES_MAX, VALUE_BYTES_MAX};
 
 use super::*;
 
@@ -10,15 +10,8 @@ fn append() -> Request {
 }
 
 #[test]
-fn a_cluster_with_an_older_member_logs_no_routine() {
-    let effects = leader_at(ROUTINES_LEVEL - 1).ask(append());
-    assert!(effects.raft.persists.is_empty());
-    assert_eq!(replies(&effects)[0].1.result.clone().unwrap_err().code, ErrorCode::UpgradeNeeded);
-}
-
-#[test]
 fn writes_wait_in_their_order_while_the_log_may_copy_too_much() {
-    let (mut rig, fitting) = (leader_at(ROUTINES_LEVEL), UNAPPLIED_COPIES_BYTES_MAX as usize / VALUE_BYTES_MAX);
+    let (mut rig, fitting) = (leader_at(LEVEL_FLOOR), UNAPPLIED_COPIES_BYTES_MAX as usize / VALUE_BYTES_MAX);
     (0..=fitting).for_each(|_| _ = rig.ask(append()));
     rig.ask(Request::Write(Operation::Delete { key: "k".into() }));
     assert_eq!(replies(&commit(&mut rig)).len(), fitting);
@@ -31,7 +24,7 @@ fn writes_wait_in_their_order_while_the_log_may_copy_too_much() {
 
 #[test]
 fn replaced_entries_hold_up_no_write_of_a_later_term() {
-    let mut rig = leader_at(ROUTINES_LEVEL);
+    let mut rig = leader_at(LEVEL_FLOOR);
     let committed = rig.replica.view().commit.0;
     (0..UNAPPLIED_COPIES_BYTES_MAX as usize / VALUE_BYTES_MAX).for_each(|_| _ = rig.ask(append()));
     rig.append(3, 3, (committed, 2), vec![noop(committed + 1, 3)], committed);

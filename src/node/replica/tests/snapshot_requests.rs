@@ -11,7 +11,7 @@ use raftkv_raft::DiskEvent;
 use super::{code, replies};
 use crate::Effects;
 use crate::jobs::EndedSnapshot;
-use crate::testing::{Rig, entry, link_up, noop};
+use crate::testing::{Rig, entry, noop};
 
 /// Node 2 leads term 2, the members can read snapshots, and entries 2 to 4 are applied.
 pub fn following() -> Rig {
@@ -60,20 +60,6 @@ fn a_client_that_gives_up_leaves_nothing_behind() {
     // The first one can go on waiting. The second one waits for an entry that may never come.
     assert_eq!(codes, [(1, Some(ErrorCode::Timeout)), (2, Some(ErrorCode::NoSnapshot))]);
     assert_eq!(ended(&mut rig, 9, Ok(())), []);
-}
-
-#[test]
-fn the_reply_names_the_members_that_cannot_read_snapshots() {
-    let mut rig = Rig::start(0);
-    rig.follow();
-    (2..=3).for_each(|peer| drop(rig.on_net(link_up(peer))));
-    let refused = ask(&mut rig, 0);
-    let [(1, reply)] = &replies(&refused)[..] else { panic!("{refused:?}") };
-    let error = reply.result.as_ref().unwrap_err();
-    assert_eq!(error.code, ErrorCode::NoSnapshot);
-    for part in ["newer version of raftkv must run on nodes 2 and 3", "has not reached nodes 4 and 5"] {
-        assert!(error.message.contains(part), "{part:?} is missing: {error}");
-    }
 }
 
 #[test]

@@ -1,11 +1,12 @@
 //! Transactions, sessions and trims on their way through a leader's log.
 
-use raftkv_api::{Action, ActionResult, Expected, KeyRange, WriteId};
-use raftkv_base::limits::{TRANSACTION_KEYS_MAX, TRANSACTIONS_LEVEL, WRITES_MAX};
+use raftkv_api::{
+    Action, ActionResult, Comparison, Condition, Expected, GroupAdmission, KeyRange, Transaction, WriteGroup, WriteId,
+};
+use raftkv_base::limits::{TRANSACTION_KEYS_MAX, WRITES_MAX};
 
 use super::*;
-use crate::writes::range_deletes::LARGE_RANGE_DELETES_LEVEL;
-use crate::{HistoryBudget, MemoryUse};
+use crate::HistoryBudget;
 
 fn create() -> Request {
     Action::put("k", "v").into_request(vec![Expected::Absent])
@@ -22,30 +23,79 @@ fn are_committed(effects: &Effects) -> Vec<bool> {
 
 #[test]
 fn a_condition_sees_the_writes_that_were_not_applied_when_it_arrived() {
-    let mut rig = leader_at(TRANSACTIONS_LEVEL);
+    let mut rig = leader_at(LEVEL_FLOOR);
     rig.ask(create());
     rig.ask(create());
     assert_eq!(are_committed(&commit(&mut rig)), [true, false]);
 }
 
 #[test]
-fn a_cluster_with_an_older_member_takes_only_plain_writes() {
-    let mut rig = leader_at(TRANSACTIONS_LEVEL - 1);
-    for request in [create(), Request::OpenSession] {
-        let effects = rig.ask(request);
-        let error = replies(&effects)[0].1.result.clone().unwrap_err();
-        assert!(error.code == ErrorCode::UpgradeNeeded && error.message.contains("node 5"), "{error}");
+fn a_cluster_with_an_older_member_refuses_only_the_writes_above_its_level() {
+    let mut rig = leader_at(limits::PEER_PROTOCOL_LEVEL_MIN);
+    let below_50 = Expected::Number(Comparison::Less, 50);
+    let effects = rig.ask(Action::put("k", "v").into_request(vec![below_50]));
+    let error = replies(&effects)[0].1.result.clone().unwrap_err();
+    assert!(error.code == ErrorCode::UpgradeNeeded && error.message.contains("node 5"), "{error}");
+    rig.ask(create());
+    assert_eq!(are_committed(&commit(&mut rig)), [true]);
+}
+
+#[test]
+fn the_first_write_follows_the_floor_although_members_are_absent() {
+    for request in [put(), create(), Request::OpenSession] {
+        let mut rig = Rig::start(0);
+        rig.lead_below_floor();
+        let entries = rig.ask(request).raft.persists.into_iter().flat_map(|persist| persist.entries);
+        assert_eq!(Vec::from_iter(entries.map(|entry| entry.kind)), [EntryKind::Level, EntryKind::Commands]);
+        assert_eq!(code(replies(&commit(&mut rig))[0].1), None);
+        assert_eq!(rig.replica.level(), LEVEL_FLOOR);
     }
-    let entry = rig.ask(put()).raft.persists[0].entries[0].clone();
-    assert_eq!(raftkv_api::protobuf::decode_envelope(entry.data).unwrap().version, 1);
-    assert!(rig.replica.store().view().history().is_none(), "the older member keeps none either");
+}
+
+#[test]
+fn a_full_disk_below_the_floor_refuses_writes_and_serves_reads() {
+    let mut rig = Rig::start(0);
+    rig.lead_below_floor();
+    rig.on_disk(DiskEvent::Space(Space::Exhausted));
+    assert!(rig.tick().raft.persists.is_empty());
+    assert_eq!(code(replies(&rig.ask(create()))[0].1), Some(ErrorCode::NoSpace));
+    assert_eq!(code(replies(&rig.ask(Request::Status))[0].1), None);
+    let round = opened_round(&rig.ask(get())).expect("the read needs a confirmation");
+    echo(&mut rig, 2, round);
+    assert_eq!(code(replies(&echo(&mut rig, 3, round))[0].1), None);
+
+    rig.on_disk(DiskEvent::Space(Space::Plenty));
+    rig.ask(create());
+    assert_eq!(are_committed(&commit(&mut rig)), [true]);
+}
+
+/// The raise would need a new identity file, and all later entries would wait for that file.
+#[test]
+fn old_data_on_a_nearly_full_disk_take_deletes_and_reach_the_floor_afterwards() {
+    let mut rig = Rig::start(0);
+    let level = entry(2, 1, EntryKind::Level, limits::ROUTINES_LEVEL.to_be_bytes().to_vec().into());
+    rig.append(2, 1, (1, 1), vec![level], 2);
+    rig.win([(2, false), (3, false)]);
+    rig.on_disk(DiskEvent::Space(Space::Low));
+    commit(&mut rig);
+    for delete in [Request::Write(Operation::Delete { key: "k".into() }), delete_all()] {
+        assert!(reply_to(&mut rig, delete).is_ok());
+    }
+    let clear = raftkv_api::Instruction::Clear(KeyRange::default());
+    assert_eq!(code(replies(&rig.ask(clear.into()))[0].1), Some(ErrorCode::NoSpace));
+    assert_eq!(rig.replica.level(), limits::ROUTINES_LEVEL);
+
+    rig.on_disk(DiskEvent::Space(Space::Plenty));
+    rig.tick();
+    commit(&mut rig);
+    assert_eq!(rig.replica.level(), LEVEL_FLOOR);
 }
 
 #[test]
 fn writes_wait_in_their_order_until_a_new_leader_knows_the_level() {
     let mut rig = Rig::start(0);
     rig.win([(2, false), (3, false)]);
-    (2..=5).for_each(|peer| drop(rig.on_net(link_up_with(peer, TRANSACTIONS_LEVEL, 0))));
+    (2..=5).for_each(|peer| drop(rig.on_net(link_up(peer))));
     for request in [create(), put()] {
         let effects = rig.ask(request);
         assert!(effects.raft.persists.is_empty() && replies(&effects).is_empty());
@@ -57,7 +107,7 @@ fn writes_wait_in_their_order_until_a_new_leader_knows_the_level() {
 
 #[test]
 fn the_history_shrinks_only_when_the_leaders_entry_is_applied() {
-    let mut rig = leader_at(TRANSACTIONS_LEVEL);
+    let mut rig = leader_at(LEVEL_FLOOR);
     rig.replica = rig.replica.keeping_history(HistoryBudget { bytes_max: 0, ..HistoryBudget::default() });
     (0..3).for_each(|_| drop(rig.ask(put())));
     commit(&mut rig);
@@ -70,18 +120,20 @@ fn the_history_shrinks_only_when_the_leaders_entry_is_applied() {
 
 #[test]
 fn many_committed_ranges_are_applied_in_several_turns() {
-    let mut rig = leader_at(TRANSACTIONS_LEVEL);
+    let mut rig = leader_at(LEVEL_FLOOR);
     let put = |at| Operation::Put { key: format!("{}/{at}", at % 5).into(), value: "".into() };
-    for list in (0..5 * TRANSACTION_KEYS_MAX).map(put).collect::<Vec<_>>().chunks(WRITES_MAX) {
+    for list in (0..5 * (TRANSACTION_KEYS_MAX - 1)).map(put).collect::<Vec<_>>().chunks(WRITES_MAX) {
         rig.ask(Request::Writes(list.to_vec()));
     }
     commit(&mut rig);
     for prefix in 0..5 {
-        rig.ask(Action::DeleteRange(KeyRange::prefix(prefix.to_string())).into_request(Vec::new()));
+        // With a condition, the delete stays a transaction.
+        let delete = Action::DeleteRange(KeyRange::prefix(prefix.to_string()));
+        rig.ask(Transaction::new().when(Condition::absent("other")).then(delete).into());
     }
-    assert_eq!(are_committed(&commit(&mut rig)), [true; 2]);
+    assert_eq!(are_committed(&commit(&mut rig)), [true; 3]);
     assert_eq!(rig.replica.plan_ticks().extra_tick_at, Some(rig.now));
-    assert_eq!([(); 3].map(|()| are_committed(&rig.tick()).len()), [2, 1, 0]);
+    assert_eq!([(); 2].map(|()| are_committed(&rig.tick()).len()), [2, 0]);
     assert!(rig.replica.store().view().is_empty());
 }
 
@@ -99,8 +151,8 @@ fn reply_to(rig: &mut Rig, request: Request) -> Result<Outcome, ErrorCode> {
 }
 
 #[test]
-fn a_lone_range_delete_loses_its_limit_with_the_upgrade_and_each_copy_gets_the_first_reply() {
-    let mut rig = leader_at(LARGE_RANGE_DELETES_LEVEL - 1);
+fn a_lone_range_delete_has_no_limit_and_each_copy_gets_the_first_reply() {
+    let mut rig = leader_at(LEVEL_FLOOR);
     let put = |at| Operation::Put { key: format!("k{at}").into(), value: "".into() };
     for list in (0..5000).map(put).collect::<Vec<_>>().chunks(WRITES_MAX) {
         reply_to(&mut rig, Request::Writes(list.to_vec())).unwrap();
@@ -112,12 +164,12 @@ fn a_lone_range_delete_loses_its_limit_with_the_upgrade_and_each_copy_gets_the_f
         outcome.map(|outcome| outcome.only_result().cloned())
     };
     let deleted = |count| Ok(Some(ActionResult::DeletedRange { count }));
-    assert_eq!(delete(&mut rig, "k4999", 1), deleted(1));
-    assert_eq!(delete(&mut rig, "k", 2), Err(ErrorCode::TooManyKeys));
+    // In a write group, the delete stays a transaction, as it does under a leader below the floor.
+    let mut group = WriteGroup::new(GroupAdmission::AllOrNone);
+    let first_copy = Action::DeleteRange(KeyRange::prefix("k4999")).into_request(Vec::new());
+    assert!(group.push(first_copy.numbered(Some(WriteId { session, number: 1, confirmed: 0 }))).is_ok());
+    reply_to(&mut rig, Request::WriteGroup(Box::new(group))).unwrap();
 
-    rig.on_net(link_up_with(5, limits::PEER_PROTOCOL_LEVEL, 0));
-    rig.tick();
-    commit(&mut rig);
     assert_eq!(delete(&mut rig, "k4999", 1), deleted(1));
     for _copy in 0..2 {
         assert_eq!(delete(&mut rig, "k", 3), deleted(4999));
@@ -130,27 +182,8 @@ fn delete_all() -> Request {
 }
 
 #[test]
-fn a_range_delete_keeps_its_form_if_the_level_rises_before_its_first_copy_is_applied() {
-    let mut rig = leader_at(LARGE_RANGE_DELETES_LEVEL - 1);
-    reply_to(&mut rig, put()).unwrap();
-    let Ok(Outcome::Session { id: session, .. }) = reply_to(&mut rig, Request::OpenSession) else { panic!() };
-    let delete = delete_all().numbered(Some(WriteId { session, number: 1, confirmed: 0 }));
-    rig.ask(delete.clone());
-    rig.on_net(link_up_with(5, limits::PEER_PROTOCOL_LEVEL, 0));
-    rig.tick();
-    rig.ask(delete);
-    let mut results = Vec::new();
-    for _ in 0..5 {
-        for effects in [commit(&mut rig), rig.tick()] {
-            results.extend(replies(&effects).into_iter().map(|(_, reply)| reply.result.clone()));
-        }
-    }
-    assert!(results.len() == 2 && results[0].is_ok() && results[0] == results[1], "{results:?}");
-}
-
-#[test]
 fn a_new_leader_logs_no_range_delete_before_it_has_applied_its_log() {
-    let mut rig = leader_at(LARGE_RANGE_DELETES_LEVEL - 1);
+    let mut rig = leader_at(LEVEL_FLOOR);
     rig.receive(2, 3, Body::Heartbeat { commit: LogIndex::ZERO, round: 0, check: Check::default(), promise_ms: 0 });
     rig.win_term(4, [(2, false), (3, false)]);
     let last = rig.replica.view().last;
@@ -172,26 +205,17 @@ fn a_leader_that_does_not_learn_the_level_ends_the_wait() {
 }
 
 #[test]
-fn the_history_gives_way_to_the_data_and_transactions_keep_the_budget() {
-    let mut rig = leader_at(TRANSACTIONS_LEVEL);
+fn a_transaction_needs_space_for_both_of_its_branches() {
+    let mut rig = leader_at(LEVEL_FLOOR);
     rig.replica = rig.replica.limited(Some(100_000));
-    rig.ask(Request::Writes(vec![Operation::Put { key: "k".into(), value: "v".into() }; 1000]));
-    commit(&mut rig);
-    let history_bytes = |rig: &mut Rig| {
-        rig.tick();
-        commit(rig);
-        rig.replica.store().view().history().unwrap().bytes()
-    };
-    assert!((14_000..=15_000).contains(&history_bytes(&mut rig)));
-    let large = raftkv_api::Transaction::new().otherwise(Action::put("large", vec![0; 100_000]));
+    rig.tick();
+    let large = Transaction::new().otherwise(Action::put("large", vec![0; 100_000]));
     assert_eq!(code(replies(&rig.ask(large.into()))[0].1), Some(ErrorCode::NoSpace));
-    rig.replica.on_memory(Some(MemoryUse { resident: 910, limit: 1000 }));
-    assert_eq!(history_bytes(&mut rig), 0);
 }
 
 #[test]
 fn a_trim_that_found_the_log_full_comes_before_the_next_write() {
-    let mut rig = leader_at(TRANSACTIONS_LEVEL);
+    let mut rig = leader_at(LEVEL_FLOOR);
     rig.replica = rig.replica.keeping_history(HistoryBudget { bytes_max: 0, ..HistoryBudget::default() });
     (0..2).for_each(|_| drop(rig.ask(put())));
     commit(&mut rig);

@@ -17,7 +17,7 @@ fn announce(rig: &mut Rig, url: &str) -> u64 {
 
 #[test]
 fn each_change_of_a_url_takes_one_entry() {
-    let mut rig = leader_at(limits::ETCD_LEVEL);
+    let mut rig = leader_at(LEVEL_FLOOR);
     for (url, entries) in [("http://a:1", 1), ("http://a:1", 0), ("http://b:1", 1), ("http://a:1", 1)] {
         assert_eq!(announce(&mut rig, url), entries);
         assert_eq!(rig.replica.store().view().url_of(node(2)).unwrap(), url);
@@ -26,7 +26,7 @@ fn each_change_of_a_url_takes_one_entry() {
 
 #[test]
 fn a_url_that_the_state_drops_is_not_proposed_again() {
-    let mut rig = leader_at(limits::ETCD_LEVEL);
+    let mut rig = leader_at(LEVEL_FLOOR);
     for former in 100..164 {
         rig.ask(Instruction::NoteUrl { node: node(former), url: "http://former:1".into() }.into());
         commit(&mut rig);

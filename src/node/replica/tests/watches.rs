@@ -28,7 +28,7 @@ fn pages(effects: &Effects) -> Vec<Vec<u64>> {
 
 #[test]
 fn a_waiting_poll_outlasts_the_trim_of_other_keys() {
-    let mut rig = leader_at(EXPIRY_LEVEL);
+    let mut rig = leader_at(LEVEL_FLOOR);
     rig.replica = rig.replica.keeping_history(HistoryBudget { bytes_max: 0, ..HistoryBudget::default() });
     rig.ask(Request::Changes(waiting_poll()));
     rig.ask(Request::Write(Operation::Put { key: "other".into(), value: "v".into() }));
@@ -39,7 +39,7 @@ fn a_waiting_poll_outlasts_the_trim_of_other_keys() {
 
 #[test]
 fn the_poll_of_a_closed_connection_leaves_nothing_behind() {
-    let mut rig = leader_at(EXPIRY_LEVEL);
+    let mut rig = leader_at(LEVEL_FLOOR);
     assert!(pages(&rig.ask(Request::Changes(waiting_poll()))).is_empty() && rig.shared.watch_index.has_sets());
     rig.engine.close(Origin::single(CLIENT, 0).address);
     assert_eq!(pages(&rig.tick()).len(), 1);
@@ -58,7 +58,7 @@ fn a_follower_asks_the_leader_where_now_is() {
 
 #[test]
 fn a_waiting_poll_gets_the_changes_in_an_installed_state() {
-    let mut rig = leader_at(EXPIRY_LEVEL);
+    let mut rig = leader_at(LEVEL_FLOOR);
     assert!(pages(&rig.ask(Request::Changes(waiting_poll()))).is_empty());
     let mut store = Store::new();
     store.on_level(EXPIRY_LEVEL);
@@ -117,7 +117,7 @@ fn turns_of_adding(rig: &mut Rig, number: u64, watch: Watch) -> Vec<Effects> {
 
 #[test]
 fn an_old_watch_that_joins_a_waiting_set_gets_the_changes_that_the_set_has_slept_through() {
-    let mut rig = leader_at(EXPIRY_LEVEL);
+    let mut rig = leader_at(LEVEL_FLOOR);
     add_to_set(&mut rig, 0, Watch::key("a"));
     let poll = WatchSetCall { number: 1, wait: POLL_WAIT_MAX, ..WatchSetCall::default() };
     rig.ask_with(Request::WatchSet(Box::new(poll)), IfNotLeading::Read);
@@ -133,7 +133,7 @@ fn an_old_watch_that_joins_a_waiting_set_gets_the_changes_that_the_set_has_slept
 
 #[test]
 fn a_replaced_set_gives_its_share_of_the_budget_back() {
-    let mut rig = leader_at(EXPIRY_LEVEL);
+    let mut rig = leader_at(LEVEL_FLOOR);
     add_to_set(&mut rig, 0, Watch::key("a"));
     let of_one_key = rig.shared.watch_index.lock().sets_bytes();
     add_to_set(&mut rig, 1, Watch::range(KeyRange::between("a1", "c")));
@@ -145,7 +145,7 @@ fn a_replaced_set_gives_its_share_of_the_budget_back() {
 
 #[test]
 fn a_change_of_a_set_ends_its_waiting_poll() {
-    let mut rig = leader_at(EXPIRY_LEVEL);
+    let mut rig = leader_at(LEVEL_FLOOR);
     assert_eq!(add_to_set(&mut rig, 0, Watch::key("a")), [None]);
     let poll = WatchSetCall { number: 1, wait: POLL_WAIT_MAX, ..WatchSetCall::default() };
     assert!(replies(&rig.ask_with(Request::WatchSet(Box::new(poll)), IfNotLeading::Read)).is_empty());
@@ -155,7 +155,7 @@ fn a_change_of_a_set_ends_its_waiting_poll() {
 /// Old watches share a group until a poll has searched for them. The history is too long for any group to catch up.
 #[test]
 fn a_set_takes_a_bounded_number_of_old_watches_that_still_catch_up() {
-    let mut rig = leader_at(EXPIRY_LEVEL);
+    let mut rig = leader_at(LEVEL_FLOOR);
     for _ in 0..100 {
         rig.ask(Request::Write(Operation::Put { key: "k".into(), value: vec![0; 300_000].into() }));
         commit(&mut rig);

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use raftkv_api::{GroupAdmission, LeaseCommand, LeaseResult, WriteGroup};
-use raftkv_base::limits::WRITE_GROUPS_LEVEL;
 
 use super::*;
 
@@ -23,7 +22,7 @@ fn only_result(effects: &Effects) -> Result<Outcome, ErrorCode> {
 }
 
 fn nearly_full() -> Rig {
-    let mut rig = leader_at(WRITE_GROUPS_LEVEL);
+    let mut rig = leader_at(LEVEL_FLOOR);
     rig.replica = rig.replica.limited(Some(1000));
     rig.tick();
     rig
@@ -51,7 +50,7 @@ fn the_group_of_a_script_is_refused_as_a_whole() {
 fn a_lease_in_a_group_gets_its_id_from_the_series_of_the_cluster() {
     let grant = || Request::Lease(LeaseCommand::Grant { ttl: Duration::from_secs(9) });
     let granted = |request| {
-        let mut rig = leader_at(WRITE_GROUPS_LEVEL);
+        let mut rig = leader_at(LEVEL_FLOOR);
         rig.ask(request);
         only_result(&commit(&mut rig))
     };

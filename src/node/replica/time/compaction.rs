@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftkv_api::{CommandKind, Instruction, Routine};
-use raftkv_base::limits::ETCD_LEVEL;
 use raftkv_base::{Moment, Revision, lowered};
 
 use crate::context::TurnContext;
@@ -68,7 +67,7 @@ impl AutoCompactor {
     /// Runs with every tick, in every role. The leader proposes only the mark of the compaction. The trims follow that mark.
     pub fn tick(&mut self, turn: &mut TurnContext, effects: &mut Effects) {
         let Some(due) = self.due_revision(turn.now, turn.state.revision()) else { return };
-        if !turn.state.has_applied_own_entry(&turn.cluster) || turn.cluster.level() < ETCD_LEVEL {
+        if !turn.state.has_applied_own_entry(&turn.cluster) {
             return;
         }
         if due <= turn.state.store().view().compacted().unwrap_or_default() {

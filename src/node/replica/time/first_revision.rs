@@ -3,10 +3,8 @@
 use std::sync::Arc;
 
 use raftkv_api::{CommandKind, Instruction, Routine};
-use raftkv_base::limits::ETCD_LEVEL;
 use raftkv_base::{Revision, Term};
 
-use crate::cluster::levels::level_in_log;
 use crate::context::TurnContext;
 use crate::effects::Effects;
 
@@ -22,7 +20,7 @@ impl FirstRevision {
         if turn.state.revision() > Revision::ZERO || self.proposed_in == term {
             return;
         }
-        if !turn.state.has_applied_own_entry(&turn.cluster) || level_in_log(&turn.cluster) < ETCD_LEVEL {
+        if !turn.state.has_applied_own_entry(&turn.cluster) {
             return;
         }
         let routine = Arc::new(Routine::new(Instruction::BeginRevisions));

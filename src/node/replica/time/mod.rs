@@ -29,11 +29,12 @@ use std::sync::Arc;
 use raftkv_api::access::Caller;
 use raftkv_api::{Command, CommandKind, EntryTimes, Envelope, Instruction, Routine};
 use raftkv_base::guard::{Guard, mutant};
-use raftkv_base::limits::{ETCD_LEVEL, LOGGED_RENEWALS_ENVELOPE_VERSION, MARKED_LEASES_ENVELOPE_VERSION};
+use raftkv_base::limits::{LOGGED_RENEWALS_ENVELOPE_VERSION, MARKED_LEASES_ENVELOPE_VERSION};
 use raftkv_base::{Moment, Role, Term};
 use raftkv_raft::{ProposeRefused, Proposed};
 
 use crate::cluster::ClusterState;
+use crate::cluster::levels::reach_level;
 use crate::context::TurnContext;
 use crate::effects::Effects;
 use crate::time::calendar::Calendar;
@@ -140,6 +141,7 @@ impl TurnContext {
         let caller = needs_caller.then(|| CommandKind::Caller(Caller::NODE).into());
         let commands: Vec<Command> = caller.into_iter().chain([command]).collect();
         let version = commands.iter().map(Command::version).max().expect("it has a command");
+        reach_level(Envelope::level_of(version), self, effects)?;
         let EntryTimes { cluster_time_ms, date_ms } = self.entry_times();
         let envelope = Envelope { version, cluster_time_ms, commands, date_ms, is_from_redis: false };
         self.cluster.propose(self.now, raftkv_api::protobuf::encode_envelope(&envelope), &mut effects.raft)
@@ -162,7 +164,7 @@ impl TurnContext {
         if !self.time.outage.is_open() || !self.state.has_applied_own_entry(&self.cluster) {
             return;
         }
-        if self.cluster.level() >= ETCD_LEVEL && self.state.store().view().has_leases() {
+        if self.state.store().view().has_leases() {
             self.time.clock.advance(self.now);
             let extend = Routine::new(Instruction::ExtendLeases { now_ms: self.time.clock.now_ms() });
             // Without space in the log, the leases get no extension. A wait could block the deletes that free space.

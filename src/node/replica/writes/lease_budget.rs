@@ -5,16 +5,12 @@
 //!
 //! Each refusal is `no_space`, never `too_many_leases`. A client takes the latter for the final result of its write in
 //! the log, but an earlier attempt of that write may have succeeded.
-//!
-//! Below [`MANY_LEASES_LEVEL`], the state machine has a fixed limit instead.
 
 use raftkv_api::access::limits::OWN_LEASES_PER_FREE;
 use raftkv_api::{Error, ErrorCode};
 use raftkv_base::LogIndex;
-use raftkv_base::limits::{EXPIRY_OVERHEAD_BYTES, LEASES_MAX, MANY_LEASES_LEVEL};
+use raftkv_base::limits::{EXPIRY_OVERHEAD_BYTES, LEASES_MAX};
 
-use crate::cluster::ClusterState;
-use crate::cluster::levels::{level_in_log, why_below_level};
 use crate::context::TurnContext;
 use crate::effects::Effects;
 use crate::limits::LEASES_RESERVE_PERCENT;
@@ -46,24 +42,20 @@ impl LeaseBudget {
         let unapplied = self.unapplied.bytes / LEASE_BYTES;
         let existing = turn.state.store().view().lease_count() as u64 + unapplied;
         let free = fitting_leases(budget.free_space(&turn.state, puts_bytes), existing);
-        let has_fixed_limit = level_in_log(&turn.cluster) < MANY_LEASES_LEVEL;
         let mut admitted = 0;
         batch.judge_grants(&turn.cluster.leader(), effects, |caller, grants| {
             // The request fits if its last grant fits. These grants of the turn come before that one.
             let earlier = admitted + grants - 1;
-            if has_fixed_limit {
-                check_fixed_limit(&turn.cluster, existing + earlier)?;
-            } else if earlier >= free {
+            if earlier >= free {
                 let (count, why) = (existing + admitted, budget.why_full(turn));
                 let message =
                     format!("there is no room for more than {count} leases: {why}; ending leases makes room too");
                 return Err(Error::new(ErrorCode::NoSpace, message));
-            } else {
-                let store = turn.state.store();
-                if let Some(user) = store.view().authorizer(caller).listed_owner() {
-                    // The owners of the unapplied grants are not known here, so all of them count.
-                    check_share(store.view().owned_lease_count(user) as u64 + unapplied + earlier, free - earlier)?;
-                }
+            }
+            let store = turn.state.store();
+            if let Some(user) = store.view().authorizer(caller).listed_owner() {
+                // The owners of the unapplied grants are not known here, so all of them count.
+                check_share(store.view().owned_lease_count(user) as u64 + unapplied + earlier, free - earlier)?;
             }
             admitted += grants;
             Ok(())
@@ -93,17 +85,6 @@ impl LeaseBudget {
 fn fitting_leases(space: FreeSpace, existing: u64) -> u64 {
     let assured = (space.limit_bytes / 100 * LEASES_RESERVE_PERCENT / LEASE_BYTES).min(LEASES_MAX as u64);
     (space.free_bytes / LEASE_BYTES).max(assured.saturating_sub(existing))
-}
-
-/// Names the members that keep the limit low. The state machine enforces the limit in any case.
-fn check_fixed_limit(cluster: &ClusterState, existing: u64) -> Result<(), Error> {
-    if existing >= LEASES_MAX as u64
-        && let Some(why) = why_below_level(cluster, MANY_LEASES_LEVEL)
-    {
-        let message = format!("more than {LEASES_MAX} leases need this version on all members: {why}");
-        return Err(Error::new(ErrorCode::UpgradeNeeded, message));
-    }
-    Ok(())
 }
 
 /// A user other than root must leave space for the other users.

@@ -55,7 +55,7 @@ impl PendingWrite {
     #[inline]
     pub(super) fn reply(self, mut results: impl Iterator<Item = CommandResult>) -> ReplyResult {
         match self.kind {
-            WriteKind::Single | WriteKind::LoneRangeDelete | WriteKind::LimitedRangeDelete => {
+            WriteKind::Single | WriteKind::LoneRangeDelete => {
                 reply::for_command(results.next().expect("a request has a command"))
             }
             WriteKind::RangeDelete => range_deletes::reply(results.next().expect("a request has a command")),
@@ -175,11 +175,7 @@ impl PendingWrites {
                 self.revocations.hold(write, own_results, view);
                 continue;
             }
-            let is_limited = write.kind == WriteKind::LimitedRangeDelete;
-            let mut reply = Reply { result: write.reply(&mut results), leader: leader.clone() };
-            if is_limited && let Err(refusal) = &mut reply.result {
-                range_deletes::name_hold(cluster, refusal);
-            }
+            let reply = Reply { result: write.reply(&mut results), leader: leader.clone() };
             reply_after_commit_update(cluster, recipient, reply, effects);
         }
         if !self.revocations.is_idle() {

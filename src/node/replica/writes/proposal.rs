@@ -42,8 +42,6 @@ pub enum WriteKind {
     LoneRangeDelete,
     /// Such a transaction, which `range_deletes` has turned into a routine.
     RangeDelete,
-    /// Such a transaction that keeps its limits, because the cluster's feature level is too low.
-    LimitedRangeDelete,
 }
 
 #[derive(Debug)]
@@ -152,19 +150,13 @@ impl Proposal {
     /// Whether this is a lone range delete that still has the limits of a transaction.
     #[inline]
     pub fn has_limited_range(&self) -> bool {
-        matches!(self.kind, WriteKind::LoneRangeDelete | WriteKind::LimitedRangeDelete)
+        self.kind == WriteKind::LoneRangeDelete
     }
 
     /// See [`range_deletes::lift_limit`].
     pub fn lift_limit_of_range_delete(&mut self, state: &StateMachine) {
         if self.has_limited_range() && range_deletes::lift_limit(&mut self.commands[0], state) {
             self.kind = WriteKind::RangeDelete;
-        }
-    }
-
-    pub fn keep_limit_of_range_delete(&mut self) {
-        if self.has_limited_range() {
-            self.kind = WriteKind::LimitedRangeDelete;
         }
     }
 
@@ -279,7 +271,7 @@ impl Proposal {
     /// The reverse of [`Proposal::new`]. Nobody sends the effects of scripts again, so their last command stands for them.
     pub fn into_request(mut self) -> Request {
         match self.kind {
-            WriteKind::Single | WriteKind::LoneRangeDelete | WriteKind::LimitedRangeDelete | WriteKind::Scripts => {
+            WriteKind::Single | WriteKind::LoneRangeDelete | WriteKind::Scripts => {
                 self.commands.pop().expect("a write has a command").into_request()
             }
             WriteKind::RangeDelete => {

@@ -15,15 +15,10 @@ use raftkv_api::{
 use raftkv_base::limits::MARKED_LEASES_LEVEL;
 use raftkv_kv::CommandResult;
 
-use crate::cluster::ClusterState;
-use crate::cluster::levels::{level_in_log, why_held_below};
+use crate::cluster::levels::level_in_log;
 use crate::context::TurnContext;
 use crate::reply;
 use crate::state_machine::StateMachine;
-
-/// From this level on, every member makes the same choice. The log has `Clear` at lower levels too, but an older leader
-/// would log a retry as a transaction, and the session would take it for another write.
-pub const LARGE_RANGE_DELETES_LEVEL: u32 = MARKED_LEASES_LEVEL;
 
 /// Whether the applied state shows the form of each earlier copy of a write. Unapplied entries of an earlier leader may
 /// hold a copy in either form, or raise the level. And a transaction may precede this leader's unapplied entry for the level.
@@ -31,10 +26,13 @@ pub fn can_choose_form(turn: &TurnContext) -> bool {
     turn.state.has_applied_own_entry(&turn.cluster) && level_in_log(&turn.cluster) == turn.cluster.level()
 }
 
+/// Every leader lifts the limit from this level on. Only a full disk keeps old data below it, and the delete must then still work.
+pub const LARGE_RANGE_DELETES_LEVEL: u32 = MARKED_LEASES_LEVEL;
+
 /// Gives a lone range delete the form without a limit. Returns whether it has changed `command`.
 pub fn lift_limit(command: &mut Command, state: &StateMachine) -> bool {
     let Some(range) = command.transaction().and_then(Transaction::lone_range_delete) else { return false };
-    // A copy from before the upgrade has run as a transaction.
+    // An earlier copy has run as a transaction: in a write group, or in the log of an older release.
     if state.store().view().has_kept_result(command) {
         return false;
     }
@@ -62,18 +60,7 @@ pub fn reply(result: CommandResult) -> ReplyResult {
 #[cold]
 pub fn with_advice(mut refusal: Error) -> Error {
     if refusal.code == ErrorCode::TooManyKeys {
-        refusal.message += "; a range delete without conditions and other operations has no limit, once the client and \
-                            all members run raftkv 0.3.2 or later";
+        refusal.message += "; a range delete without conditions and other operations has no limit";
     }
     refusal
-}
-
-/// Adds the hold to the refusal of a lone range delete that is too large, if the hold keeps the limits in force.
-#[cold]
-pub fn name_hold(cluster: &ClusterState, refusal: &mut Error) {
-    if matches!(refusal.code, ErrorCode::TooManyKeys | ErrorCode::TransactionTooLarge)
-        && let Some(why) = why_held_below(cluster, LARGE_RANGE_DELETES_LEVEL)
-    {
-        refusal.message += &format!("; {why}");
-    }
 }

@@ -80,7 +80,7 @@ impl CoreParts {
                 || more.split_tls.as_ref().is_some_and(|tls| tls.has_node_names(data_dir.node())),
             auto_rejoin: more.auto_rejoin,
             rejoin_silence: REJOIN_SILENCE_MIN,
-            leader_priority: Some(more.leader_priority),
+            leader_priority: more.leader_priority,
             peers_awaited: self.peers_awaited,
             access: access_settings(more),
             logins: match &more.root_password {

@@ -2,7 +2,7 @@
 //! same way as any other. Without an open trace, the thread does not call it.
 //!
 //! A follower asks the leader to trace a forwarded request, with a note before the request. The leader sends its spans in a
-//! note before the reply. An older leader gets no such note, and its part stays one span.
+//! note before the reply.
 
 use std::sync::Arc;
 use std::time::Duration;

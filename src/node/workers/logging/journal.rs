@@ -84,11 +84,7 @@ impl OperatorLog {
         if replica.level() > self.level {
             self.level = replica.level();
             let oldest_reader = Release::oldest_with_level(self.level);
-            log::info!(
-                "feature level {}: all members run a version that knows it, and versions before {oldest_reader} can't open this \
-                 node's data",
-                self.level
-            );
+            log::info!("feature level {}: versions before {oldest_reader} can't open this node's data", self.level);
             // A node that joins learns only here that the cluster is past its hold. Any other node has warned at its start.
             let passed_hold = replica.hold().filter(|hold| hold.level < self.level);
             if let Some(why) = passed_hold.and_then(|hold| why_hold_has_no_effect(hold.release, oldest_reader)) {

@@ -6,7 +6,6 @@ use raftkv_auth::{BACKUP, ROOT};
 use raftkv_client::{Client, Error};
 
 use super::{another_answer, query_by, user};
-use crate::output;
 use raftkv_args::login;
 
 /// The built-in role that may read a node's figures.
@@ -25,7 +24,6 @@ pub fn user(client: &mut Client) -> Result<Option<UserInfo>, Error> {
         Ok(Outcome::LoggedIn(identity)) if identity.user.is_empty() => Ok(None),
         Ok(Outcome::LoggedIn(identity)) => user::find(client, &identity.user),
         Ok(_) => Err(another_answer()),
-        Err(error) if output::is_from_older_node(&error) => Ok(None),
         Err(error) => Err(error),
     }
 }

@@ -41,7 +41,7 @@ use flags::command_line::{self, NoStart};
 pub use flags::help::reference_section;
 use node_options::{OPTION_NAMES, word};
 use raftkv_auth::secrets::TokenRules;
-use raftkv_disk::{OwnerRights, Wanted};
+use raftkv_disk::OwnerRights;
 use raftkv_etcd::ETCD_VERSION;
 use raftkv_server::node::settings::checks;
 use raftkv_server::node::settings::{MoreSettings, Settings};
@@ -181,11 +181,10 @@ fn run_node(flags: Flags) -> Result<Exit, Failure> {
     let rights = OwnerRights::assume_with_etcd_log(&setup.settings.data_dir, flags.path("wal-dir")).map_err(word)?;
     rights.notes().iter().for_each(|note| log::warn!("{note}"));
     let directory = takeover::run(&flags, &tls, &setup)?;
-    let layout = cluster::apply(&flags, &tls, &mut setup)?;
+    cluster::apply(&flags, &tls, &mut setup)?;
     checks::members(&setup.settings).map_err(word)?;
     // A member that could not join has ended by now, and etcd can still start on its empty directory.
-    let wanted = Wanted { node: setup.settings.id, cluster_name: setup.settings.cluster_name.clone() };
-    directory.prepare_for_node(layout, &wanted).map_err(word)?;
+    directory.prepare_for_node().map_err(word)?;
     let audit_log = args.access.open_audit_log(&setup.settings, &mut setup.more)?;
     let mut node = node::start_node(&setup.settings, &setup.more)?;
     node.access.shared.served.set_token_rules(token_rules);

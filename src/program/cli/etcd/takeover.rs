@@ -11,7 +11,6 @@ use raftkv_server::node::start::listen;
 use raftkv_takeover::{Requirements, TakeoverSettings, take_over};
 
 use super::Setup;
-use super::cluster::check_hold;
 use super::flags::Flags;
 use super::node_options::word;
 use super::tls::EtcdTls;
@@ -43,7 +42,6 @@ pub fn run(flags: &Flags, tls: &EtcdTls, setup: &Setup) -> Result<TakeoverDirect
 /// Says why the node could not run on etcd's data, or returns warnings. It binds no port, and writes no file.
 pub fn check(flags: &Flags, tls: &EtcdTls, setup: &Setup, required: &Requirements) -> Result<Vec<String>, String> {
     checks::settings(&setup.settings).and(checks::more(&setup.more)).map_err(|error| error.with_field_names())?;
-    check_hold(setup.more.hold, "a takeover of etcd's data")?;
     check_size(setup, required.data_bytes)?;
     check_peers(flags, setup, required)?;
     if required.own_urls.is_empty() {

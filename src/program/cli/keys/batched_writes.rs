@@ -80,8 +80,8 @@ impl BatchedWrites {
     }
 }
 
-/// Whether single writes may succeed although the list was refused: a node with a full disk accepts deletes, and an
-/// older node accepts all single writes.
+/// Whether single writes may succeed although the list was refused: a node with a full disk accepts deletes, and
+/// another refusal may concern only one write.
 fn may_be_split(error: &Error) -> bool {
     matches!(error, Error::Refused(error) if error.code == ErrorCode::NoSpace || !error.code.worth_a_retry())
 }

@@ -173,7 +173,8 @@ pub fn sentence(error: &Error) -> String {
         _ if error.is(ErrorCode::LoginRequired) => {
             format!("{}: use --user NAME or --token-file FILE, or LOGIN at the prompt", error.message())
         }
-        _ if is_from_older_node(error) => {
+        // A node gives this answer to each request that it does not know.
+        _ if error.is(ErrorCode::BadFrame) => {
             "a node runs an older version of raftkv, which lacks a request of this command; upgrade all nodes"
                 .to_string()
         }
@@ -276,12 +277,7 @@ pub fn local_error_json(code: &str, message: &str) -> Value {
     json!({ "error": { "code": code, "message": message } })
 }
 
-/// Whether the node runs an older version. It gives this answer to each request that it does not know.
-pub fn is_from_older_node(error: &Error) -> bool {
-    error.is(ErrorCode::BadFrame)
-}
-
-/// `members` is missing if there is no leader, or if it runs an older version.
+/// `members` is missing if there is no leader.
 pub fn cluster_status_json(
     cluster_status: &ClusterStatus,
     leading: Option<&Leading>,

@@ -369,8 +369,7 @@ impl Call {
         let mut caller = self.io.caller();
         let (parts, then) = match step {
             Ok(HandlerStep::AskAsNode(request, then)) => {
-                // Members of an old version can't decode a caller. A cluster may have such members until its first user
-                // is added.
+                // An entry names no caller until the cluster has its first user.
                 caller = if node.access_changes() == 0 { Caller::ANONYMOUS } else { Caller::NODE };
                 (vec![SentRequest::new(request)], Resumption::One(then))
             }

@@ -333,10 +333,6 @@ impl CallHost for Follower {
         self.known_revision.set(self.known_revision.get().max(revision));
     }
 
-    fn level_at_most(&self) -> u32 {
-        raftkv_base::limits::WRITE_ORDER_LEVEL
-    }
-
     fn count_refusal(&self, _: raftkv_api::CapacityLimit) {}
 
     fn is_removed(&self) -> bool {

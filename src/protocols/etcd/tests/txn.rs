@@ -1,6 +1,6 @@
 //! The two translations of a Txn.
 
-use raftkv_api::{ErrorCode, Request};
+use raftkv_api::Request;
 
 use super::{Follower, put};
 use crate::messages::etcdserverpb::compare::{CompareResult, CompareTarget};
@@ -65,12 +65,10 @@ fn keeps_order(node: &mut Follower, keys: &[&'static str]) -> bool {
 }
 
 #[test]
-fn only_a_txn_with_unsorted_writes_asks_for_its_order_and_it_also_runs_in_an_older_cluster() {
+fn only_a_txn_with_unsorted_writes_asks_for_its_order() {
     let mut node = Follower::new();
     assert!(!keeps_order(&mut node, &["a", "b", "c"]));
     assert!(keeps_order(&mut node, &["a", "c", "b"]));
-    node.failures.push(ErrorCode::UpgradeNeeded);
-    assert!(!keeps_order(&mut node, &["a", "c", "b"]));
 }
 
 #[test]

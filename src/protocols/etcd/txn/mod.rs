@@ -8,7 +8,7 @@
 //!
 //! A comparison may cover a range, and only the store knows how many keys that range has. So the call first tries the
 //! transaction with the usual limit on compared keys. In this form, the transaction can share a log entry with other
-//! writes, and members of older versions understand it. A transaction that exceeds the limit changes nothing. The call
+//! writes. A transaction that exceeds the limit changes nothing. The call
 //! then runs it again, and the node evaluates the comparisons in short *slices*.
 //!
 //! | file | content |
@@ -34,8 +34,8 @@ use raftkv_kv::View;
 use self::comparisons::ComparingRead;
 use self::outcome::TxnOutcome;
 use self::plan::TxnPlan;
+use self::routine::ComparisonLimit;
 pub(crate) use self::routine::expiry_of_lease;
-use self::routine::{EventOrder, InstructionSet};
 use crate::access::ReadNeeds;
 use crate::answer::ResponseKind;
 use crate::encoding::KeyResponse;
@@ -95,12 +95,7 @@ pub(crate) fn txn(cx: &mut Context<'_>) -> StepResult {
 /// Plans a put, a delete or a transaction, and takes its first step.
 fn begin(request: OperationRequest, cx: &mut Context<'_>) -> StepResult {
     let plan = TxnPlan::new(request, cx)?;
-    let call = TxnCall {
-        event_order: EventOrder::new(&plan, || cx.node.level_at_most()),
-        plan,
-        instructions: InstructionSet::Current,
-        restarts: ListingRestarts::default(),
-    };
+    let call = TxnCall { plan, comparison_limit: ComparisonLimit::Usual, restarts: ListingRestarts::default() };
     match call.plan.serializable_reads().map(ReadNeeds::Ranges) {
         Some(needs) if !cx.has_users() || cx.node.may_bypass_consensus(cx.caller(), &needs) => {
             call.run_locally(needs, cx)
@@ -114,7 +109,7 @@ fn begin(request: OperationRequest, cx: &mut Context<'_>) -> StepResult {
 /// | step | waits for | next step |
 /// |---|---|---|
 /// | `submit` | the result from consensus | `on_reply` |
-/// | `on_reply` | this node to apply the result | `respond`; `submit` for older members; `compare_in_slices` |
+/// | `on_reply` | this node to apply the result | `respond`; `compare_in_slices` |
 /// | `run_locally` | the node's own state | `respond`; `read_in_slices` |
 /// | `compare_in_slices` | a confirmation, if the plan only reads | `read_in_slices`; `submit` if the plan writes |
 /// | `read_in_slices` | the slices of the comparisons | `respond`; itself after a trim |
@@ -123,8 +118,7 @@ fn begin(request: OperationRequest, cx: &mut Context<'_>) -> StepResult {
 /// A call starts at `submit`. Only a transaction of serializable reads starts at `run_locally`.
 struct TxnCall {
     plan: TxnPlan,
-    instructions: InstructionSet,
-    event_order: EventOrder,
+    comparison_limit: ComparisonLimit,
     restarts: ListingRestarts,
 }
 
@@ -132,7 +126,7 @@ impl TxnCall {
     /// Decides the comparisons on the node's own state. A transaction of serializable reads therefore works without a
     /// leader.
     fn run_locally(self, needs: ReadNeeds, cx: &mut Context<'_>) -> StepResult {
-        let request = routine::translate(&self.plan, self.instructions, self.event_order);
+        let request = routine::translate(&self.plan, self.comparison_limit);
         request.check()?;
         let Request::Routine(routine) = request else { return Err(CallError::unexpected()) };
         // The cluster time may be 0 here, because no comparison of etcd depends on it.
@@ -148,23 +142,23 @@ impl TxnCall {
     /// Whether the transaction may have failed only because a comparison covers too many keys.
     fn needs_sliced_comparisons(&self, refusal: &Error) -> bool {
         matches!(refusal.code, ErrorCode::TooManyKeys | ErrorCode::TransactionTooLarge)
-            && self.instructions != InstructionSet::LargeComparisons
+            && self.comparison_limit != ComparisonLimit::Lifted
             && self.plan.compares_range()
     }
 
     /// Runs the transaction again without the usual limit on compared keys.
     fn compare_in_slices(self) -> StepResult {
-        let request = routine::translate(&self.plan, self.instructions, self.event_order);
+        let request = routine::translate(&self.plan, self.comparison_limit);
         request.check()?;
         if request.is_write() {
-            return TxnCall { instructions: InstructionSet::LargeComparisons, ..self }.submit();
+            return TxnCall { comparison_limit: ComparisonLimit::Lifted, ..self }.submit();
         }
         confirm_revision(|revision, cx| self.read_in_slices(revision, cx))
     }
 
     /// Decides the comparisons of a transaction that only reads, once this node has applied the revision `needed`.
     fn read_in_slices(mut self, needed: Revision, cx: &mut Context<'_>) -> StepResult {
-        let Request::Routine(routine) = routine::translate(&self.plan, self.instructions, self.event_order) else {
+        let Request::Routine(routine) = routine::translate(&self.plan, self.comparison_limit) else {
             return Err(CallError::unexpected());
         };
         let read = ComparingRead::new(routine, ReadNeeds::Ranges(self.plan.all_reads()));
@@ -185,7 +179,7 @@ impl TxnCall {
 
     fn submit(self) -> StepResult {
         let request = compare_and_swap::translate(&self.plan)
-            .unwrap_or_else(|| routine::translate(&self.plan, self.instructions, self.event_order));
+            .unwrap_or_else(|| routine::translate(&self.plan, self.comparison_limit));
         ask(request, |answer, cx| self.on_reply(answer, cx))
     }
 
@@ -196,12 +190,6 @@ impl TxnCall {
             }
             Ok(Outcome::Routine(result)) => TxnOutcome::from_routine(self.plan.root(), *result, cx.home())?,
             Ok(_) => return Err(CallError::unexpected()),
-            Err(error) if error.code == ErrorCode::UpgradeNeeded && self.event_order == EventOrder::ByOperation => {
-                return TxnCall { event_order: EventOrder::ByKey, ..self }.submit();
-            }
-            Err(error) if error.code == ErrorCode::UpgradeNeeded && self.instructions == InstructionSet::Current => {
-                return TxnCall { instructions: InstructionSet::Older, ..self }.submit();
-            }
             Err(error) if self.needs_sliced_comparisons(&error) => return self.compare_in_slices(),
             Err(error) => return Err(error.into()),
         };

@@ -6,42 +6,19 @@
 //! rights and the requested revisions, and keeps the node from trimming the needed history.
 
 use bytes::Bytes;
-use raftkv_api::{Attribute, Expiry, Instruction, KeyRange, Request, RoutineCondition};
+use raftkv_api::{Attribute, Expiry, Instruction, Request, RoutineCondition};
 use raftkv_base::LeaseId;
-use raftkv_base::limits::WRITE_ORDER_LEVEL;
 
 use super::plan::{CompareOperand, KEY_NOT_FOUND, TxnCompare, TxnOperation, TxnPlan};
 use crate::messages::etcdserverpb::PutRequest;
 use crate::range::revision::ReadTarget;
 
-/// The instructions that the routine may use. A call starts with `Current`, and switches to another set if the node
-/// refuses the routine.
+/// The limit on the keys that a routine compares. A call starts with `Usual`, and lifts it if the node refuses the routine.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum InstructionSet {
-    Current,
-    /// Like `Current`, but the comparisons may exceed the usual limit on keys. Such a routine gets a log entry of its
-    /// own.
-    LargeComparisons,
-    /// For a cluster with a member below the feature level `ETCD_LEVEL`. A delete can then remove only a limited number
-    /// of keys, and no instruction can keep the node from trimming the history.
-    Older,
-}
-
-/// The order in which watches get the events of a routine.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum EventOrder {
-    /// The writes of the plan are sorted by key anyway, or a member is below the feature level `WRITE_ORDER_LEVEL`.
-    ByKey,
-    ByOperation,
-}
-
-impl EventOrder {
-    /// `level` is only called for a plan whose writes are not sorted.
-    pub fn new(plan: &TxnPlan, level: impl FnOnce() -> u32) -> EventOrder {
-        let TxnOperation::Txn { success, failure, .. } = plan.root() else { return EventOrder::ByKey };
-        let is_sorted = [success, failure].iter().all(|branch| are_writes_sorted(branch, &mut None));
-        if is_sorted || level() < WRITE_ORDER_LEVEL { EventOrder::ByKey } else { EventOrder::ByOperation }
-    }
+pub(super) enum ComparisonLimit {
+    Usual,
+    /// Such a routine gets a log entry of its own.
+    Lifted,
 }
 
 /// Whether the keys of each write follow those of the `previous` write. Both branches of a nested transaction count, so
@@ -68,23 +45,24 @@ fn are_writes_sorted<'a>(operations: &'a [TxnOperation], previous: &mut Option<&
 
 /// Builds the routine for `plan`. The routine's result is always a branch, which lists the results of its instructions.
 /// For a Put or a DeleteRange, the first result in that list belongs to the operation.
-pub(super) fn translate(plan: &TxnPlan, instructions: InstructionSet, order: EventOrder) -> Request {
-    let root = plan.root().instruction(instructions).expect("the root is no range");
-    let hold =
-        (instructions != InstructionSet::Older && plan.root().reads_after_write()).then_some(Instruction::HoldHistory);
+pub(super) fn translate(plan: &TxnPlan, limit: ComparisonLimit) -> Request {
+    let root = plan.root().instruction().expect("the root is no range");
+    let hold = plan.root().reads_after_write().then_some(Instruction::HoldHistory);
     // Consensus always checks the rights of both branches, although only one branch runs. So it is enough to list
     // `rights` in one branch.
     let rights = plan.later_reads().iter().cloned().map(Instruction::RequireRead);
-    match root {
-        Instruction::If { conditions, mut then, mut otherwise } if matches!(plan.root(), TxnOperation::Txn { .. }) => {
+    match (root, plan.root()) {
+        (Instruction::If { conditions, mut then, mut otherwise }, TxnOperation::Txn { success, failure, .. }) => {
+            // Watches get the events by key, unless the routine asks for the order of its operations.
+            let is_sorted = [success, failure].iter().all(|branch| are_writes_sorted(branch, &mut None));
             then.extend(hold.clone());
             then.extend(rights);
-            then.extend((instructions == InstructionSet::LargeComparisons).then_some(Instruction::CompareInSlices));
-            then.extend((order == EventOrder::ByOperation).then_some(Instruction::KeepWriteOrder));
+            then.extend((limit == ComparisonLimit::Lifted).then_some(Instruction::CompareInSlices));
+            then.extend((!is_sorted).then_some(Instruction::KeepWriteOrder));
             otherwise.extend(hold);
             Instruction::If { conditions, then, otherwise }.into()
         }
-        root => Instruction::all([root].into_iter().chain(hold).chain(rights).collect()).into(),
+        (root, _) => Instruction::all([root].into_iter().chain(hold).chain(rights).collect()).into(),
     }
 }
 
@@ -126,28 +104,20 @@ impl TxnOperation {
     }
 
     /// Returns `None` for a read of the current revision, which needs no instruction.
-    fn instruction(&self, instructions: InstructionSet) -> Option<Instruction> {
+    fn instruction(&self) -> Option<Instruction> {
         Some(match self {
-            TxnOperation::Range(read) => match (read.target(), instructions) {
-                (ReadTarget::Named(revision), InstructionSet::Older) => {
-                    // Older members lack `RequireRevision`. Counting an empty range at that revision fails in the same
-                    // cases.
-                    let nothing = raftkv_api::Scan::count(KeyRange::between("", ""));
-                    Instruction::Page { scan: Box::new(nothing), at: Some(*revision) }
-                }
-                (ReadTarget::Named(revision), _) => Instruction::RequireRevision(*revision),
+            TxnOperation::Range(read) => match read.target() {
+                ReadTarget::Named(revision) => Instruction::RequireRevision(*revision),
                 _ => return None,
             },
             TxnOperation::Put(put) => put_instruction(put),
-            TxnOperation::Delete { range, .. } => match (range.only_key(), instructions) {
-                (Some(key), _) => Instruction::Delete(key.clone()),
-                (None, InstructionSet::Older) => Instruction::DeleteRange(range.clone()),
-                (None, _) => Instruction::Clear(range.clone()),
+            TxnOperation::Delete { range, .. } => match range.only_key() {
+                Some(key) => Instruction::Delete(key.clone()),
+                None => Instruction::Clear(range.clone()),
             },
             TxnOperation::Txn { conditions, success, failure } => {
-                let branch = |operations: &[TxnOperation]| {
-                    operations.iter().filter_map(|inner| inner.instruction(instructions)).collect()
-                };
+                let branch =
+                    |operations: &[TxnOperation]| operations.iter().filter_map(TxnOperation::instruction).collect();
                 let conditions = conditions.iter().map(condition).collect();
                 Instruction::If { conditions, then: branch(success), otherwise: branch(failure) }
             }

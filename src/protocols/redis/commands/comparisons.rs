@@ -1,6 +1,6 @@
 //! The writes that depend on a key's value: `SET` and `DELEX` with `IFEQ` or `IFNE`, and `DELIFEQ`.
 //!
-//! They use the condition of etcd's comparisons, so older members can apply them. That condition sees the state before its
+//! They use the condition of etcd's comparisons. That condition sees the state before its
 //! routine. A transaction is one routine, so it must not compare a key after a write of that key. Scripts, and transactions
 //! with a script, have no such limit, because the leader runs their commands one by one.
 

@@ -18,8 +18,7 @@ use bytes::Bytes;
 use raftkv_api::access::Home;
 pub use raftkv_api::redis::MARKER_KEY;
 use raftkv_api::redis::{DATABASES, FLUSH_ADVICE};
-use raftkv_api::{Error, ErrorCode, Expiry, Instruction, KeyRange, Order, RoutineCondition};
-use raftkv_base::limits::REDIS_LEVEL;
+use raftkv_api::{Expiry, Instruction, KeyRange, Order, RoutineCondition};
 
 use super::plan::{AnswerShape, CommandPlan, MissingPrefix, PlanResult};
 use crate::host::FlushPolicy;
@@ -99,11 +98,6 @@ pub fn parse_number(word: &[u8]) -> Result<u8, RespValue> {
     number.ok_or_else(|| RespValue::error("DB index is out of range"))
 }
 
-pub fn require_level(level: u32) -> Result<(), RespValue> {
-    let message = "the databases 1 to 15 need this version on all members, and a node that has caught up";
-    if level >= REDIS_LEVEL { Ok(()) } else { Err((&Error::new(ErrorCode::UpgradeNeeded, message)).into()) }
-}
-
 /// The plan of a command that works on a `range` of the database. In database 0, the range must end before the marker key if
 /// the other databases exist. For a client without a key prefix, only the store knows that, so the plan has a branch.
 pub fn over_range(
@@ -113,7 +107,7 @@ pub fn over_range(
     work: impl Fn(KeyRange) -> Instruction,
 ) -> PlanResult {
     let may_reach_marker_key = range.end.as_ref().is_none_or(|end| *end > MARKER_KEY);
-    if call.scope.database > 0 || call.host.level() < REDIS_LEVEL || !may_reach_marker_key {
+    if call.scope.database > 0 || !may_reach_marker_key {
         return shape.plan(work(range));
     }
     let own = work(range.clone().before(&MARKER_KEY, Order::Ascending));
@@ -139,9 +133,6 @@ pub fn claim(if_taken: Instruction) -> Instruction {
 
 /// The plan of a command that names its keys with [`key_in`], and may write into `database`.
 pub fn across(call: RespCall, database: u8, shape: AnswerShape, instruction: Instruction) -> PlanResult {
-    if database > 0 {
-        require_level(call.host.level())?;
-    }
     if database == 0 || database == call.scope.database || call.scope.is_confined() {
         return Ok(CommandPlan { instruction, shape, missing_prefix: MissingPrefix::Client });
     }
@@ -165,9 +156,6 @@ pub fn move_key(call: RespCall) -> PlanResult {
 }
 
 pub fn dbsize(call: RespCall) -> PlanResult {
-    if call.host.level() < REDIS_LEVEL {
-        return AnswerShape::Plain.plan(Instruction::CountKeys);
-    }
     over_range(call, KeyRange::default(), AnswerShape::Plain, Instruction::Count)
 }
 
@@ -180,9 +168,6 @@ pub fn flush(call: RespCall) -> PlanResult {
     let (all, is_all) = (KeyRange::default(), call.name == "flushall");
     let reaches_other_protocols = !call.scope.is_confined() && (is_all || call.scope.database == 0);
     let spares_other_protocols = reaches_other_protocols && call.host.flush_policy() == FlushPolicy::OwnKeys;
-    if call.host.level() < REDIS_LEVEL && !spares_other_protocols {
-        return AnswerShape::Flushed.plan(Instruction::DeleteRange(all));
-    }
     let mut clear = if is_all && call.scope.is_confined() {
         Instruction::Clear(all)
     } else if reaches_other_protocols {

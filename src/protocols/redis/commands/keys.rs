@@ -2,8 +2,7 @@
 
 use bytes::Bytes;
 use raftkv_api::redis::{Cursor, Resume};
-use raftkv_api::{Instruction, KeyRange, Order, RoutineCondition, Scan};
-use raftkv_base::limits::REDIS_LEVEL;
+use raftkv_api::{Instruction, KeyRange, RoutineCondition, Scan};
 
 use super::databases::{across, key_in, over_range, parse_number};
 use super::plan::{AnswerShape, PlanResult};
@@ -99,19 +98,9 @@ pub fn scan(call: RespCall) -> PlanResult {
     let known = call.host.key_of_cursor(cursor);
     let range = glob.range();
     let shape = AnswerShape::Scanned { cursor, glob: wants_strings.then_some(glob) };
-    if call.host.level() >= REDIS_LEVEL {
-        let from = Resume::new(cursor, known);
-        let scan_on =
-            |range| Instruction::ScanOn { scan: Box::new(Scan::keys(range).limit(count)), from: from.clone() };
-        return over_range(call, range, shape, scan_on);
-    }
-    // Older members can't find the key of a cursor in the store, so only the remembered cursors work.
-    if known.is_none() && cursor != Cursor::ZERO {
-        return Err(RespValue::error(
-            "invalid cursor: this node has not given it, or has forgotten it; begin again with 0",
-        ));
-    }
-    shape.plan(listing(range.starting_at(&known.unwrap_or_default(), Order::Ascending), count))
+    let from = Resume::new(cursor, known);
+    let scan_on = |range| Instruction::ScanOn { scan: Box::new(Scan::keys(range).limit(count)), from: from.clone() };
+    over_range(call, range, shape, scan_on)
 }
 
 pub fn randomkey(call: RespCall) -> PlanResult {

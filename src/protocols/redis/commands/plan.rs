@@ -70,8 +70,6 @@ pub enum AnswerShape {
         glob: Option<Glob>,
     },
     RandomKey,
-    /// `OK`. A flush in a cluster with older members may need several steps.
-    Flushed,
     /// The number of subscriptions in the cluster.
     Published(Bytes),
     /// The inner shape gets the last result of a branch.
@@ -144,7 +142,6 @@ impl AnswerShape {
         use RespValue::{Array, Integer, Nil};
         match (self, returned) {
             (AnswerShape::Fixed(answer), _) => answer.clone(),
-            (AnswerShape::Flushed, _) => RespValue::OK,
             (AnswerShape::Published(channel), _) => Integer(host.receivers(channel) as i64),
             (AnswerShape::Last(inner), InstructionResult::Branch { results, .. }) => {
                 results.last().map_or_else(RespValue::unexpected, |last| inner.answer(last, host))
@@ -215,16 +212,12 @@ fn plain(returned: &InstructionResult) -> RespValue {
     }
 }
 
-/// The answer to `SCAN`. The store returns a page and the next cursor. In a cluster with older members, it returns only
-/// the page. The cursor is then made here, and is valid only at this node.
+/// The answer to `SCAN`. The store returns a page and the next cursor.
 fn scanned(returned: &InstructionResult, previous: Cursor, glob: Option<&Glob>, host: &dyn PlanHost) -> RespValue {
     use InstructionResult::{Branch, Number, Page};
-    let parts = if let Branch { results, .. } = returned { &results[..] } else { std::slice::from_ref(returned) };
-    let (page, next) = match parts {
-        [Page { page, .. }, Number(next)] => (page, Cursor(next.cast_unsigned())),
-        [Page { page, .. }] => (page, page.next.as_ref().map_or(Cursor::ZERO, |key| Cursor::from_key(key, 0))),
-        _ => return RespValue::unexpected(),
-    };
+    let Branch { results, .. } = returned else { return RespValue::unexpected() };
+    let [Page { page, .. }, Number(next)] = &results[..] else { return RespValue::unexpected() };
+    let next = Cursor(next.cast_unsigned());
     if let Some(key) = &page.next {
         host.keep_cursor(next, key, previous);
     }

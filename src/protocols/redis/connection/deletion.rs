@@ -7,14 +7,11 @@ use bytes::Bytes;
 use raftkv_api::access::Home;
 use raftkv_api::routine::ListPart;
 use raftkv_api::{Error, ErrorCode, Instruction, InstructionResult, Outcome, Request};
-use raftkv_base::limits::{
-    KEY_LISTS_LEVEL, ROUTINE_PARTS_MAX, TRANSACTION_KEYS_MAX, TRANSACTION_REPLACED_BYTES_MAX, VALUE_BYTES_MAX,
-};
+use raftkv_base::limits::{TRANSACTION_REPLACED_BYTES_MAX, VALUE_BYTES_MAX};
 use raftkv_base::lowered;
 
 use super::{HandlerResult, PendingCommand, Resp};
 use crate::commands::plan::AnswerShape;
-use crate::host::RespHost;
 use crate::resp::value::RespValue;
 use crate::resp::words::held_bytes;
 
@@ -33,15 +30,10 @@ pub fn is_deletion(name: &[u8]) -> bool {
     name.eq_ignore_ascii_case(b"del") || name.eq_ignore_ascii_case(b"unlink")
 }
 
-/// Whether the command must send its keys in parts, with [`run`]. A cluster with older members can't take parts. It
-/// gets the keys in one routine, as long as they fit into one.
+/// Whether the command must send its keys in parts, with [`run`].
 #[inline]
-pub fn needs_list(name: &str, keys: usize, node: &dyn RespHost) -> bool {
-    if keys <= FEW_KEYS || !is_deletion(name.as_bytes()) {
-        return false;
-    }
-    let level = if keys <= TRANSACTION_KEYS_MAX { node.level_at_least() } else { node.level() };
-    level >= KEY_LISTS_LEVEL || keys >= ROUTINE_PARTS_MAX
+pub fn needs_list(name: &str, keys: usize) -> bool {
+    keys > FEW_KEYS && is_deletion(name.as_bytes())
 }
 
 #[inline(never)]

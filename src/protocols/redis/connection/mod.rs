@@ -234,9 +234,7 @@ impl Resp {
             Handler::Control(run) => run(self, arguments),
             _ if self.has_refused_select && command.uses_database => select::refuse_command_on_keys(self),
             _ if self.multi.is_open() => self.multi.queue(command, arguments).map(|queued| self.answer_now(&queued)),
-            Handler::Write(_) if deletion::needs_list(command.name, arguments.len(), &*self.host.node) => {
-                deletion::run(self, arguments)
-            }
+            Handler::Write(_) if deletion::needs_list(command.name, arguments.len()) => deletion::run(self, arguments),
             Handler::Read(plan) | Handler::Write(plan) => {
                 let plan = plan(RespCall { name: command.name, arguments, host: &self.host, scope: &self.scope })?;
                 self.run(if self.is_plain { plan } else { self.scope.add_prefix(plan) })
@@ -284,9 +282,6 @@ impl Resp {
             }
             (Instruction::Delete(key), shape) => {
                 self.ask(Request::Write(Operation::Delete { key }), PendingCommand::Shaped(shape))
-            }
-            (instruction, AnswerShape::Flushed) => {
-                self.ask(instruction.into(), PendingCommand::Paged(PagedCommand::flushing()))
             }
             // Unlike a scan, a page also ends at a limit on its bytes.
             (Instruction::Scan { scan, at }, shape) => {

@@ -1,16 +1,10 @@
-//! Runs `KEYS` in pages, outside a transaction. In a cluster with older members, `FLUSHDB` uses pages too, if the keys
-//! are too many for one atomic delete.
-//!
-//! | command | each page | atomic |
-//! |---|---|---|
-//! | `KEYS` | is read at the revision of the first | yes |
-//! | `FLUSHDB` | is read now, and then deleted | no |
+//! Runs `KEYS` in pages, outside a transaction. The listing is atomic, because each page is read at the revision of the first.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use raftkv_api::access::Home;
-use raftkv_api::{Error, ErrorCode, KeyRange, ListingRestarts, Operation, Order, Outcome, Request, Scan, ScanPage};
+use raftkv_api::{Error, ErrorCode, ListingRestarts, Order, Outcome, Request, Scan, ScanPage};
 use raftkv_base::Revision;
 use raftkv_base::limits::{FRAME_BYTES_MAX, WRITES_MAX};
 
@@ -21,21 +15,10 @@ use crate::resp::value::{RespValue, write_bulk};
 
 const LACKS_MEMORY: &str = "the results of other KEYS commands take the node's memory; use SCAN, or try again later";
 
-#[derive(Debug, Default)]
-enum Task {
-    /// `KEYS` with this pattern.
-    List(Glob),
-    /// The open request tries to delete all keys at once.
-    #[default]
-    FlushAtOnce,
-    FlushInPages,
-}
-
 /// Where the pages end. The keys of the databases 1 to 15 follow those of database 0, after the marker key.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LastKey {
     /// The pages cover all keys with the prefix.
-    #[default]
     OfPrefix,
     /// A listing of database 0 for a client with a key prefix. Such a client always has the other databases.
     BeforeMarkerKey,
@@ -43,24 +26,18 @@ enum LastKey {
     BeforeMarkerKeyIfFound,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct PagedCommand {
-    task: Task,
+    glob: Glob,
     prefix: Home,
     last_key: LastKey,
-    /// The first key of the next page. `None`: the last page is read.
-    next: Option<Bytes>,
-    /// The keys that are listed or deleted so far.
+    /// The number of keys in `listed`.
     count: usize,
     listed: BytesMut,
     restarts: ListingRestarts,
 }
 
 type PagingStep = ControlFlow<RespValue, Request>;
-
-fn fail(code: ErrorCode, message: String) -> PagingStep {
-    Break((&Error::new(code, message)).into())
-}
 
 impl PagedCommand {
     /// Begins a `KEYS`. Returns its first request too.
@@ -71,26 +48,19 @@ impl PagedCommand {
             _ => LastKey::OfPrefix,
         };
         let paged = Box::new(PagedCommand {
-            task: Task::List(glob),
+            glob,
             prefix: scope.database_prefix(),
             last_key,
-            ..PagedCommand::default()
+            count: 0,
+            listed: BytesMut::new(),
+            restarts: ListingRestarts::default(),
         });
         (paged.page_from(&[], None), paged)
     }
 
-    pub fn flushing() -> Box<PagedCommand> {
-        Box::new(PagedCommand { task: Task::FlushAtOnce, ..PagedCommand::default() })
-    }
-
-    /// The pattern of a listing. `None`: the command is a flush.
-    fn glob(&self) -> Option<&Glob> {
-        if let Task::List(glob) = &self.task { Some(glob) } else { None }
-    }
-
     /// The listed keys have a share of their own. In the port's budget, they would hold up the uploads of all clients.
     pub fn held_bytes(&self) -> usize {
-        self.glob().map_or(0, Glob::held_bytes)
+        self.glob.held_bytes()
     }
 
     /// Takes the result of a request. Returns the command's answer, or `None` if another request follows.
@@ -109,28 +79,10 @@ impl PagedCommand {
 
     /// Returns the next request, or the answer.
     fn advance(&mut self, result: &Result<Outcome, Error>) -> PagingStep {
-        use ErrorCode::{OutcomeUnknown, RevisionCompacted, TooManyKeys, TransactionTooLarge};
-        if matches!(self.task, Task::FlushAtOnce) {
-            self.task = Task::FlushInPages;
-            match result {
-                Ok(_) => return Break(RespValue::OK),
-                Err(Error { code: TooManyKeys | TransactionTooLarge, .. }) => {
-                    return Continue(self.page_from(&[], None));
-                }
-                Err(_) => {}
-            }
-        }
         match result {
             Ok(Outcome::Scanned { revision, page }) => self.on_page(*revision, &self.visible(page)),
-            Ok(Outcome::Writes { written, .. }) => {
-                self.count += written.len();
-                self.next_page(None)
-            }
             Ok(_) => Break(RespValue::unexpected()),
-            Err(Error { message, .. }) if self.count > 0 && self.glob().is_none() => {
-                fail(OutcomeUnknown, format!("{} keys are deleted; the next step has failed: {message}", self.count))
-            }
-            Err(Error { code: RevisionCompacted, .. }) => self.restart(),
+            Err(Error { code: ErrorCode::RevisionCompacted, .. }) => self.restart(),
             Err(error) => Break(error.into()),
         }
     }
@@ -159,34 +111,22 @@ impl PagedCommand {
     }
 
     fn on_page(&mut self, revision: Revision, page: &ScanPage) -> PagingStep {
-        self.next = page.next.clone();
-        let Task::List(glob) = &self.task else {
-            let deletes: Vec<_> = page.pairs.iter().map(|(key, _)| Operation::Delete { key: key.clone() }).collect();
-            return if deletes.is_empty() { self.next_page(None) } else { Continue(Request::Writes(deletes)) };
-        };
-        for key in glob.keys_in(page) {
+        for key in self.glob.keys_in(page) {
             write_bulk(key, &mut self.listed);
             self.count += 1;
         }
         if self.listed.len() > FRAME_BYTES_MAX {
-            return fail(
-                ErrorCode::ResultTooLarge,
-                format!("the keys take more than {FRAME_BYTES_MAX} bytes; use SCAN"),
-            );
+            let message = format!("the keys take more than {FRAME_BYTES_MAX} bytes; use SCAN");
+            return Break((&Error::new(ErrorCode::ResultTooLarge, message)).into());
         }
-        self.next_page(Some(revision))
-    }
-
-    fn next_page(&mut self, revision: Option<Revision>) -> PagingStep {
-        match (&self.next, self.glob()) {
-            (Some(next), _) => Continue(self.page_from(next, revision)),
-            (None, Some(_)) => Break(RespValue::Written { count: self.count, elements: self.listed.split().freeze() }),
-            (None, None) => Break(RespValue::OK),
+        match &page.next {
+            Some(next) => Continue(self.page_from(next, Some(revision))),
+            None => Break(RespValue::Written { count: self.count, elements: self.listed.split().freeze() }),
         }
     }
 
     fn page_from(&self, key: &[u8], revision: Option<Revision>) -> Request {
-        let mut range = self.glob().map_or(KeyRange::default(), Glob::range).starting_at(key, Order::Ascending);
+        let mut range = self.glob.range().starting_at(key, Order::Ascending);
         if self.last_key == LastKey::BeforeMarkerKey {
             range = range.before(&MARKER_KEY, Order::Ascending);
         }

@@ -5,11 +5,9 @@
 
 use bytes::Bytes;
 use raftkv_api::{Instruction, InstructionResult, KeyRange, Outcome, Request, Scan};
-use raftkv_base::limits::REDIS_LEVEL;
 
 use super::{HandlerResult, PendingCommand, Resp, login};
-use crate::commands::databases::{OCCUPIED, RESERVED, claim, if_marker_key_exists, parse_number, require_level};
-use crate::host::PlanHost;
+use crate::commands::databases::{OCCUPIED, RESERVED, claim, if_marker_key_exists, parse_number};
 use crate::resp::value::RespValue;
 
 /// A refused `SELECT` names this many keys.
@@ -32,9 +30,8 @@ enum SelectStep {
 
 pub fn select(resp: &mut Resp, word: &[u8]) -> HandlerResult {
     let database = parse_number(word)?;
-    // Only the other databases need a check. Even a client with a key prefix takes the read below if the level seems
-    // too low, because a node that has just started knows the level only after a read.
-    if database == 0 || (resp.scope.is_confined() && resp.host.level() >= REDIS_LEVEL) {
+    // Only the other databases of a client without a key prefix need the marker key.
+    if database == 0 || resp.scope.is_confined() {
         resp.use_database(database);
         return Ok(resp.answer_now(&RespValue::OK));
     }
@@ -61,9 +58,7 @@ impl PendingSelect {
         let InstructionResult::Branch { held: has_marker_key, results } = &result.returned else {
             return Err(RespValue::unexpected());
         };
-        if resp.scope.is_confined() {
-            require_level(resp.host.level())?;
-        } else if !has_marker_key && self.step == SelectStep::ReadMarkerKey {
+        if !has_marker_key && self.step == SelectStep::ReadMarkerKey {
             let scan = Box::new(Scan::keys(KeyRange::prefix(RESERVED)).limit(NAMED_KEYS_MAX));
             let request = claim(Instruction::Scan { scan, at: None }).into();
             resp.follow_up =

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use raftkv_api::access::{Caller, Need, Needs};
 use raftkv_api::redis::{Cursor, ScriptCall, ScriptForm};
 use raftkv_api::{Error, ErrorCode, Instruction, InstructionResult, Routine};
-use raftkv_base::limits::{BATCH_BYTES_MAX, REDIS_LEVEL, SMALL_CLIENT_BYTES, TRANSACTION_KEYS_MAX};
+use raftkv_base::limits::{BATCH_BYTES_MAX, SMALL_CLIENT_BYTES, TRANSACTION_KEYS_MAX};
 use raftkv_base::{Moment, Random, lowered};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::lease_ends::KnownEnds;
@@ -281,11 +281,6 @@ impl PlanHost for ScriptHost<'_> {
 
     fn random_below(&self, bound: usize) -> usize {
         self.random.borrow_mut().below(bound as u64) as usize
-    }
-
-    /// The effects wait for this level anyway.
-    fn level(&self) -> u32 {
-        REDIS_LEVEL
     }
 
     fn keep_cursor(&self, cursor: Cursor, key: &[u8], previous: Cursor) {

@@ -377,7 +377,6 @@ mod tests {
             let loaded = begin(&file, threads).finish(&mut |_| ()).unwrap().0.store;
             let facts = |store: &Store| (store.view().digest(), store.view().len(), store.view().bytes());
             assert_eq!(facts(&loaded), facts(&store), "{threads} threads");
-            assert!(loaded.may_exceed_old_limit());
         }
     }
 

@@ -12,8 +12,6 @@ const ONCE: &str = "etcd: a write happens once, and only as its answer says";
 struct SentValue {
     request: Arc<KvRequest>,
     outset: Outset,
-    /// All members keep the order of a Txn's writes for the watches.
-    keeps_order: bool,
     written_at: Option<i64>,
     has_reply: bool,
 }
@@ -52,10 +50,9 @@ pub fn check_effect(model: &Model, request: &KvRequest, execution: &Execution<'_
 }
 
 impl EtcdLedger {
-    pub(super) fn on_sent(&mut self, request: &Arc<KvRequest>, outset: Outset, keeps_order: bool) {
+    pub(super) fn on_sent(&mut self, request: &Arc<KvRequest>, outset: Outset) {
         for put in puts_of(request).filter(|put| !put.value.is_empty()) {
-            let sent =
-                SentValue { request: Arc::clone(request), outset, keeps_order, written_at: None, has_reply: false };
+            let sent = SentValue { request: Arc::clone(request), outset, written_at: None, has_reply: false };
             self.values.insert(put.value.clone(), sent);
         }
     }
@@ -88,9 +85,7 @@ impl EtcdLedger {
         rights::on_allowed(model, sent.outset.acknowledged, sent.outset.caller, &needs, Revision::ZERO)?;
         let (execution, _) = Execution::run(model, revision - 1, &sent.request);
         check_effect(model, &sent.request, &execution, revision)?;
-        if sent.keeps_order {
-            self.write_orders.insert(revision, execution.changed);
-        }
+        self.write_orders.insert(revision, execution.changed);
         Ok(())
     }
 

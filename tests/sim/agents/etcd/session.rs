@@ -1,7 +1,5 @@
 //! One connection of an agent, with its open calls. The session has each answer judged before its agent sees it.
 
-use raftkv_base::limits::WRITE_ORDER_LEVEL;
-
 use super::channel::Channel;
 use super::prelude::*;
 use super::semantics::is_serializable;
@@ -87,9 +85,7 @@ impl EtcdSession {
         world.asked += 1;
         let mut outset = Outset::now(world, self.channel.conn, self.user.caller);
         if let Some(request) = request.kv() {
-            // After an upgrade, a node that lags may still assume the older level.
-            let has_upgrade = world.plan.features.has_any(&[Feature::MixedVersions, Feature::HeldUpgrade]);
-            world.checks.etcd.on_sent(request, outset, !has_upgrade && world.checks.level >= WRITE_ORDER_LEVEL);
+            world.checks.etcd.on_sent(request, outset);
             if is_serializable(request) && self.channel.dialect() == Dialect::Grpc {
                 outset = outset.unconfirmed(self.written);
             }

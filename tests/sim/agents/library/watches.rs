@@ -58,7 +58,7 @@ pub fn watch_several(client: &mut Client) -> Result<(), Error> {
         }
         let result = step_set(&mut set, &mut deliveries);
         let lags = with_world(|world| deliveries.values().any(|delivery| delivery.lags(&world.checks.model, known)));
-        if !has_faults() && result.as_ref().map_or_else(|error| error.is(ErrorCode::UpgradeNeeded), |()| !lags) {
+        if !has_faults() && result.is_ok() && !lags {
             return result;
         }
         pause(draw_ms(100, 600));

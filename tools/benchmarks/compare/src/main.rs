@@ -5,7 +5,6 @@
 //! | module | job |
 //! |---|---|
 //! | `options`, `setup` | the shared options; the programs, the directory and the report of a run |
-//! | `former_names` | translates the command lines of version 0.3.3 |
 //! | `turns` | lets the systems take turns, and repeats a round that the host has disturbed |
 //! | `quiet_disk` | waits until the last turn no longer disturbs the disk |
 //! | `programs`, `systems`, `cluster` | find the programs; start a system; start three nodes that serve etcd's clients |
@@ -25,7 +24,6 @@ mod commands;
 mod conditions;
 mod embedded;
 mod failover;
-mod former_names;
 mod gateway;
 mod generator;
 mod grpc;
@@ -90,7 +88,7 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    match dispatch(&Arguments::parse_from(former_names::translate(std::env::args_os().collect()))) {
+    match dispatch(&Arguments::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("compare: {error}");

@@ -57,7 +57,6 @@ impl Environment {
 pub struct Comparison {
     /// Number of rounds; each system has one turn in a round
     #[arg(long, value_name = "COUNT", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1000))]
-    #[arg(alias = "times")]
     pub rounds: u32,
     /// Repeat a round for all systems if the host took more than this share of the processor time in any turn
     #[arg(long, value_name = "PERCENT", default_value_t = 8, value_parser = clap::value_parser!(u8).range(1..=100))]
@@ -118,9 +117,7 @@ impl Selection {
 }
 
 fn contains_words(name: &str, words: &str) -> bool {
-    let contains = |name: &str| name.to_lowercase().contains(&words.to_lowercase());
-    // Only former names have spaces. Without this test, the word "write" would also select loads that have lost it.
-    contains(name) || (words.contains(' ') && crate::former_names::of_load(name).is_some_and(contains))
+    name.to_lowercase().contains(&words.to_lowercase())
 }
 
 #[cfg(test)]
@@ -131,7 +128,6 @@ mod tests {
     fn words_that_no_name_contains_are_refused_with_the_names_there_are() {
         let check = |only: [&str; 2]| Selection { only: only.map(String::from).into() }.check(&["write-1", "read-64"]);
         assert!(check(["WRITE", "64"]).is_ok());
-        assert_eq!(["write, 500", "write"].map(|words| contains_words("everyday/500-puts", words)), [true, false]);
         let error = check(["write", "wirte"]).unwrap_err().to_string();
         assert!(error.contains("\"wirte\"") && error.contains("write-1; read-64"), "{error}");
     }

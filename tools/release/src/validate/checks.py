@@ -8,11 +8,10 @@ from . import PACKAGING, expect
 from .customization import aliases, clocks, network, pods, resources
 from .manual import encryption, enlarge, restore
 from .namespace import CLAIMS, Namespace, output_of, refused, variables_of
-from .previous_chart import previous
+from .previous_chart import RELEASED_COMMIT, previous
 from .servers import Servers
 from .values import PASSWORD, TLS, VARIANTS, WRONG, Variant
 
-RELEASED_COMMIT = "6ec87ff"
 MEMBERS = {"raftkv-0", "raftkv-1", "raftkv-2"}
 NEW_IMAGE = {"image": "raftkv:new"}
 
@@ -169,7 +168,6 @@ def released(servers: Servers) -> None:
     namespace.apply((PACKAGING / "kubernetes.yaml").read_text())
     namespace.await_rollout(3)
     pod = namespace.objects("pods")["raftkv-0"]
-    expect("the new pod has a hook", "lifecycle" in pod["spec"]["containers"][0], True)
     expect("the claims", namespace.uids(CLAIMS), claims)
     expect("the network policies", namespace.objects("networkpolicies"), {})
     for field in ("volumes", "hostname", "subdomain", "securityContext"):
@@ -177,9 +175,7 @@ def released(servers: Servers) -> None:
     for field in ("volumeMounts", "ports"):
         expect(field, pod["spec"]["containers"][0][field], old_pod["spec"]["containers"][0][field])
     for name, value in variables_of(old_pod).items():
-        # The list of host names may grow, and the ports now serve IPv6 too.
-        if name != "RAFTKV_NODE_HTTP_HOST":
-            expect(name, variables_of(pod)[name], value and value.replace("0.0.0.0:", "[::]:"))
+        expect(name, variables_of(pod)[name], value)
     for name, old in old_services.items():
         new = namespace.objects("services")[name]["spec"]
         expect(f"the address of {name}", new["clusterIP"], old["spec"]["clusterIP"])

@@ -5,7 +5,7 @@ from .namespace import CLAIMS, Namespace, output_of
 from .servers import Servers
 from .values import ALL_PODS
 
-COMMIT = "a47d72a"
+RELEASED_COMMIT = "a47d72a"
 # Each with the release's name and values. With --reuse-values, the new chart gets none of its own default values.
 UPGRADES: list[tuple[str, str, Object]] = [
     ("--reset-then-reuse-values", "raftkv", {"backup": {"enabled": True}}),
@@ -16,7 +16,9 @@ UPGRADES: list[tuple[str, str, Object]] = [
 def previous(servers: Servers) -> None:
     folder = servers.processes.folder
     archive = str(folder / "previous.tar")
-    output_of("git", "archive", "--output", archive, COMMIT, "tools/packaging/chart", "tools/monitoring/alerts.yml")
+    output_of(
+        "git", "archive", "--output", archive, RELEASED_COMMIT, "tools/packaging/chart", "tools/monitoring/alerts.yml"
+    )
     output_of("tar", "-xf", archive, "-C", str(folder))
     for option, release, values in UPGRADES:
         namespace = Namespace(servers, f"previous-{release}")

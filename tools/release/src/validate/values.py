@@ -53,7 +53,7 @@ VARIANTS = [
             "imagePullSecrets": ["1"],
             "cpu": 0.5,
             "memory": "1.5Gi",
-            "compatibleWith": "0.3.2",
+            "compatibleWith": "0.3.5",
             "storage": {"className": "off"},
             "terminationGracePeriodSeconds": 31536000,
             "extraEnv": [{"name": "RAFTKV_NODE_SCRIPTS", "value": "off"}],

@@ -7,7 +7,7 @@ use std::ops::Deref;
 
 use bytes::Bytes;
 use raftkv_base::Revision;
-use raftkv_base::limits::{FOUND_OVERHEAD_BYTES, OLD_VALUE_BYTES_MAX};
+use raftkv_base::limits::FOUND_OVERHEAD_BYTES;
 use triomphe::{Arc, ThinArc};
 
 pub use self::layout::allocation_bytes;
@@ -45,7 +45,6 @@ impl RecordParts<'_> {
 #[derive(Debug, Default)]
 pub struct RecordMaker {
     buffer: Vec<u8>,
-    has_exceeded_old_limit: bool,
 }
 
 const KEPT_BYTES: usize = 64 * 1024;
@@ -81,14 +80,12 @@ impl RecordMaker {
         let record = self.join(RecordLayout::Together(about), key, value);
         if self.buffer.capacity() > KEPT_BYTES {
             self.buffer = Vec::new();
-            self.has_exceeded_old_limit |= value.len() > OLD_VALUE_BYTES_MAX;
         }
         record
     }
 
     #[inline(never)]
     fn make_apart(&mut self, about: RecordMetadata, key: &[u8], value: &[u8]) -> Record {
-        self.has_exceeded_old_limit |= value.len() > OLD_VALUE_BYTES_MAX;
         self.join(RecordLayout::Apart(value.into()), &about.to_bytes(), key)
     }
 
@@ -98,16 +95,6 @@ impl RecordMaker {
         self.buffer.extend_from_slice(first);
         self.buffer.extend_from_slice(second);
         Record(ThinArc::from_header_and_slice(header, &self.buffer))
-    }
-
-    /// Whether it has ever made a value above [`OLD_VALUE_BYTES_MAX`].
-    pub fn has_exceeded_old_limit(&self) -> bool {
-        self.has_exceeded_old_limit
-    }
-
-    /// Counts the records of `other` as its own.
-    pub fn take_over(&mut self, other: &RecordMaker) {
-        self.has_exceeded_old_limit |= other.has_exceeded_old_limit;
     }
 }
 
@@ -436,17 +423,6 @@ mod tests {
         let answered = Value::from(record.clone());
         maker.change(&mut record, &[0; 4096], Revision(100));
         assert_eq!(answered, [8; 4096], "a value that was read must not change");
-    }
-
-    #[test]
-    fn a_value_above_the_old_limit_is_noted_in_both_layouts() {
-        for bytes in [OLD_VALUE_BYTES_MAX + 1, OLD_VALUE_BYTES_MAX / 4 * 5] {
-            let mut maker = RecordMaker::default();
-            maker.create(b"key", &vec![0; OLD_VALUE_BYTES_MAX], Revision(1));
-            assert!(!maker.has_exceeded_old_limit());
-            maker.create(b"key", &vec![0; bytes], Revision(2));
-            assert!(maker.has_exceeded_old_limit(), "{bytes} bytes");
-        }
     }
 
     #[test]

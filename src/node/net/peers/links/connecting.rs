@@ -293,7 +293,7 @@ impl Links {
             io.deliver(FromNet::Removed { at: reply.removed_at, replaced_by: reply.replaced_by });
         }
         let reason = handshake::reason(reply).unwrap_or_default();
-        match sentences::two_processes(&reason, reply.is_duplicate_id) {
+        match (reply.is_duplicate_id == Some(true)).then(|| sentences::two_processes(&reason)) {
             None => self.lose_link(io, peer, CloseReason::HelloRefused, &why),
             Some(fact) => {
                 self.warn_of_duplicate(io, peer, &reason);
@@ -309,7 +309,7 @@ impl Links {
         let Some(reason) = handshake::reason(reply) else {
             return self.lose_link(io, peer, CloseReason::BadFrame, UNEXPECTED);
         };
-        let fact = sentences::two_processes(&reason, reply.is_duplicate_id);
+        let fact = (reply.is_duplicate_id == Some(true)).then(|| sentences::two_processes(&reason));
         // If the link was up for long, the operator may be moving the node. The new process has then started, and this
         // process is about to end. Such a move needs no warning.
         let was_steady = self.links.get(&peer).and_then(Link::up).is_some_and(|up| up.is_steady(now));

@@ -14,12 +14,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use raftkv_base::guard::{Guard, mutant};
-use raftkv_base::limits::{MEMBER_CHANGES_LEVEL, READ_INDEX_LEVEL, SNAPSHOTS_LEVEL};
 use raftkv_base::url::Url;
 use raftkv_base::{ClusterId, Member, Moment};
 use raftkv_interthread::events::ConnectionId;
 use raftkv_metrics::PeerCounters;
-use raftkv_raft::{Body, Message};
 use raftkv_redis::CountCursor;
 
 use super::arrival::FULL_PACKET_BYTES_MIN;
@@ -183,18 +181,6 @@ impl Link {
     /// The cluster id that the peer has named. Returns `None` if the peer has named no id, or if the link is down.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.up()?.cluster
-    }
-
-    /// Whether the peer's version knows this kind of message.
-    pub(super) fn knows(&self, message: &Message) -> bool {
-        match (&message.body, &self.state) {
-            (Body::ReadIndex { .. } | Body::ReadIndexReply { .. }, LinkState::Up(up)) => up.level >= READ_INDEX_LEVEL,
-            (Body::LogDropped { .. } | Body::SnapshotWanted { .. } | Body::SnapshotPart(_), LinkState::Up(up)) => {
-                up.level >= SNAPSHOTS_LEVEL
-            }
-            (Body::TakeOver { .. }, LinkState::Up(up)) => up.level >= MEMBER_CHANGES_LEVEL,
-            _ => true,
-        }
     }
 
     /// Whether the link is up, and the peer's version knows this feature level.

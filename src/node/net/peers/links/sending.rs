@@ -7,10 +7,7 @@ use raftkv_api::access::Caller;
 use raftkv_api::incident::PeerNote;
 use raftkv_api::redis::FLUSH_ADVICE;
 use raftkv_api::{CapacityLimit, CloseReason, ErrorCode, LeaseResult, Outcome, Reply, Request};
-use raftkv_base::limits::{
-    CHANGE_METADATA_LEVEL, COUNTED_AT_ONCE_BYTES, MEMBER_CHANGES_LEVEL, REDIS_ONLY_LEVEL, SUBSCRIBER_COUNTS_LEVEL,
-    WRITE_LISTS_LEVEL,
-};
+use raftkv_base::limits::{COUNTED_AT_ONCE_BYTES, REDIS_ONLY_LEVEL};
 use raftkv_base::{Moment, NodeId, Term, lowered};
 use raftkv_interthread::events::{FromNet, RedisMark, no_link_to_leader, reply_cost_bytes};
 use raftkv_interthread::memory_shares::SMALL_REPLY_BYTES;
@@ -33,10 +30,10 @@ pub struct ForwardedRequest {
 }
 
 impl Links {
-    /// Queues a message of consensus. Drops it if the peer's version does not know this kind of message.
+    /// Queues a message of consensus.
     pub fn on_send(&mut self, io: &mut impl LinkIo, message: Message) {
         let (to, urgency) = (message.to, Urgency::from_message(&message));
-        if !self.links.get(&to).is_some_and(|link| link.knows(&message)) {
+        if !self.links.contains_key(&to) {
             return;
         }
         if matches!(message.body, Body::Heartbeat { .. }) {
@@ -110,16 +107,7 @@ impl Links {
                 let queued = link.queue.bytes();
                 Some((ErrorCode::Busy, format!("{queued} bytes wait to be sent to node {to}, which leads; try again")))
             }
-            Some(link) if matches!(request, Request::Writes(_)) && !link.has_level(WRITE_LISTS_LEVEL) => {
-                let message = format!("node {to}, which leads, does not know lists of writes; send them one by one");
-                Some((ErrorCode::BadFrame, message))
-            }
-            Some(link) if request.describe().is_about_members() && !link.has_level(MEMBER_CHANGES_LEVEL) => {
-                let message =
-                    format!("node {to}, which leads, runs an older version, which can't change members; update it");
-                Some((ErrorCode::BadFrame, message))
-            }
-            Some(link) if request.describe().level() > 0 && !link.has_level(request.describe().level()) => {
+            Some(link) if !link.has_level(request.describe().level()) => {
                 // Redis's SCAN needs that level only after the cluster has reached it.
                 let is_flush = forward.redis_mark.is_from_redis() && request.describe().level() == REDIS_ONLY_LEVEL;
                 let message = if is_flush {
@@ -216,10 +204,7 @@ impl Links {
             return;
         }
         let frame = PeerFrame::Note(note);
-        let receivers = self
-            .links
-            .iter()
-            .filter(|(id, link)| to.is_none_or(|to| to == **id) && link.has_level(CHANGE_METADATA_LEVEL));
+        let receivers = self.links.iter().filter(|(id, link)| to.is_none_or(|to| to == **id) && link.is_up());
         for to in receivers.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.queue_for(io, to, urgency, &frame);
         }
@@ -233,7 +218,7 @@ impl Links {
         self.redis.change_channels(&self.shared.subscribers, |channels| {
             channels.peers_mut().on_round(|peer| self.inbound.contains_key(&peer));
             let changes = channels.take_changes();
-            for (to, link) in self.links.iter_mut().filter(|(_, link)| link.has_level(SUBSCRIBER_COUNTS_LEVEL)) {
+            for (to, link) in self.links.iter_mut().filter(|(_, link)| link.is_up()) {
                 // A full queue would end the link, so skip this report. The peer misses these changes, and later gets
                 // all counts again.
                 if link.queue.bytes() > self.limits.link_queue_bytes_max / 4 * 3 {

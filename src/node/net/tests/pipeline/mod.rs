@@ -11,7 +11,7 @@ use raftkv_api::{CloseReason, IfNotLeading, Operation, Outcome, Reply, Request};
 use raftkv_base::limits::{LINE_BYTES_MAX, SMALL_CLIENT_BYTES};
 use raftkv_base::{Random, Revision};
 
-use super::{Store, node_id, put_done, value};
+use super::{Store, node_id, put_done, puts_done, results, value};
 use crate::settings::MemoryPressure;
 use crate::{Admission, ConnectionProtocol, NetLimits, OtherSide, PendingRequest, RequestPipeline};
 
@@ -127,17 +127,14 @@ fn keys(keys: &[&str], more: bool) -> Reply {
 fn a_read_waits_for_earlier_writes_and_a_write_for_earlier_reads() {
     let mut talk = talk();
     talk.says("PUT a 1\nPUT b 2\nGET a\nGET b\nDELETE a\nSTATUS\n");
-    assert_eq!(talk.asks(), ["put a", "put b"], "writes go together");
-    talk.reply(1, put_done());
-    assert_eq!(talk.asks(), ["put a"], "one write is not answered yet");
-    talk.reply(0, put_done());
+    assert_eq!(talk.asks(), ["run of 2"], "writes go together");
+    talk.reply(0, puts_done(2));
     assert_eq!(talk.asks(), ["get a", "get b"], "reads go together");
     talk.reply(0, value(&"1".into()));
     assert_eq!(talk.asks(), ["get b"], "one read is not answered yet");
     talk.reply(0, value(&"2".into()));
-    assert_eq!(talk.asks(), ["delete a"]);
-    let deleted = Outcome::Deleted { revision: Revision(2), existed: false };
-    talk.reply(0, Reply { result: Ok(deleted), leader: None });
+    assert_eq!(talk.asks(), ["run of 1"]);
+    talk.reply(0, results(vec![Ok(Outcome::Deleted { revision: Revision(2), existed: false })]));
     assert_eq!(talk.asks(), ["status"], "a status is a read");
     assert_eq!(talk.hears(), "OK\nOK\n1\n2\n(nil)\n");
 }
@@ -196,7 +193,7 @@ fn under_critical_memory_pressure_large_reads_that_cannot_wait_are_refused_but_n
     let lines: Vec<&str> = heard.lines().map(|line| &line[..9]).collect();
     assert_eq!(lines, ["ERR busy ", "xxxxxxxxx", "the newes"], "only the largest answer is refused");
     talk.says("PUT a 1\nSTATUS\n");
-    talk.reply(0, put_done());
+    talk.reply(0, puts_done(1));
     assert_eq!(talk.hears(), "OK\n");
 }
 
@@ -221,8 +218,8 @@ fn under_critical_memory_pressure_a_listing_goes_on_in_small_pages() {
 fn reads_by_any_node_and_reads_by_the_leader_wait_for_each_other() {
     let mut talk = talk();
     talk.says("PUT a 1\nANY GET a\nANY LIST LIMIT 1\nGET b\nGET c\nANY GET d\n");
-    assert_eq!(talk.asks(), ["put a"], "reads wait for earlier writes of their connection");
-    talk.reply(0, put_done());
+    assert_eq!(talk.asks(), ["run of 1"], "reads wait for earlier writes of their connection");
+    talk.reply(0, puts_done(1));
     assert_eq!(talk.asks(), ["get a", "list 1 after -"]);
     assert!(talk.pending.iter().all(|pending| pending.if_not_leading == IfNotLeading::Read));
     talk.reply(1, keys(&["a"], true));
@@ -254,9 +251,10 @@ fn replies_leave_in_the_order_of_the_requests_whatever_order_they_come_in() {
 fn quoted_text_reaches_the_store_as_bytes_and_comes_back_quoted() {
     let mut talk = talk();
     talk.says("PUT \"a b\" \"\\x00\\n\"\r\n");
-    let Request::Write(Operation::Put { key, value: stored }) = talk.pending[0].request.clone() else { panic!() };
+    let Request::WriteGroup(group) = &talk.pending[0].request else { panic!() };
+    let Operation::Put { key, value: stored } = group.commands()[0].operations[0].clone() else { panic!() };
     assert_eq!((&key[..], &stored[..]), (&b"a b"[..], &b"\x00\n"[..]));
-    talk.reply(0, put_done());
+    talk.reply(0, puts_done(1));
     talk.says("GET \"a b\"\n");
     talk.reply(0, value(&stored));
     let heard = talk.hears();
@@ -297,8 +295,8 @@ fn a_listing_goes_page_by_page_and_no_write_passes_between_its_pages() {
     talk.reply(0, keys(&["a", "b"], true));
     assert_eq!(talk.asks(), ["list 2 after b"]);
     talk.reply(0, keys(&["c"], false));
-    assert_eq!(talk.asks(), ["put z"]);
-    talk.reply(0, put_done());
+    assert_eq!(talk.asks(), ["run of 1"]);
+    talk.reply(0, puts_done(1));
     assert_eq!(talk.asks(), ["list 2 after -"]);
     talk.reply(0, keys(&["a", "b"], true));
     assert_eq!(talk.asks(), ["list 1 after b"], "the limit applies to all pages together");
@@ -334,9 +332,9 @@ fn after_the_end_of_input_everything_asked_is_answered_also_a_last_line_without_
     let mut talk = talk();
     talk.says("\r\n\nPUT a 1\nGET a");
     talk.ends();
-    assert_eq!(talk.asks(), ["put a"]);
+    assert_eq!(talk.asks(), ["run of 1"]);
     assert_eq!(talk.pipeline.finished(), None);
-    talk.reply(0, put_done());
+    talk.reply(0, puts_done(1));
     assert_eq!(talk.asks(), ["get a"]);
     talk.reply(0, value(&"1".into()));
     assert_eq!(talk.pipeline.finished(), None, "the answers are not written yet");
@@ -401,7 +399,7 @@ fn nothing_of_an_http_request_runs_not_even_the_lines_that_came_with_it() {
 fn a_later_line_may_look_like_http() {
     let mut talk = talk();
     talk.says("PUT a 1\nPUT request GET /x HTTP/1.1\nPUT b 1\n");
-    assert_eq!(talk.asks(), ["put a", "put request", "put b"]);
+    assert_eq!(talk.asks(), ["run of 3"]);
 }
 
 #[test]
@@ -474,7 +472,7 @@ fn above_the_bound_of_all_a_request_is_refused_in_its_order() {
     assert!(lines[1..].iter().all(|line| line.starts_with("ERR busy ")), "{heard}");
     assert_eq!(lines.len(), 2);
     talk.says("PUT c 1\n");
-    assert_eq!(talk.asks(), ["put c"], "a refused listing was never in flight");
+    assert_eq!(talk.asks(), ["run of 1"], "a refused listing was never in flight");
 }
 
 #[test]
@@ -554,10 +552,10 @@ fn buffers_of_an_idle_connection_are_given_back() {
 #[test]
 fn an_idle_connection_frees_the_slots_of_its_earlier_requests() {
     let mut talk = talk();
-    talk.says("PUT a x\n".repeat(1000));
+    talk.says("PUT a x\nPING\n".repeat(500));
     assert!(talk.pipeline.buffered_bytes() > 100 * 1024, "the slots are counted: {}", talk.pipeline.buffered_bytes());
     while !talk.pending.is_empty() {
-        talk.reply(0, put_done());
+        talk.reply(0, puts_done(1));
     }
     talk.hears();
     assert!(talk.pipeline.buffered_bytes() <= 16 * 1024, "{} bytes", talk.pipeline.buffered_bytes());
@@ -600,10 +598,10 @@ fn pipelining_changes_nothing_that_a_client_can_see() {
         let mut input = script.concat().into_bytes();
         // The requests take effect in the order in which the pipeline hands them over. The replies come in any
         // order.
-        let mut replies: Vec<(u64, Reply)> = Vec::new();
+        let mut replies: Vec<(u64, usize, Reply)> = Vec::new();
         loop {
             for pending in piped.pending.drain(..) {
-                replies.push((pending.sequence, store.reply(pending.request)));
+                replies.push((pending.sequence, pending.admitted as usize, store.reply(pending.request)));
             }
             match random.below(3) {
                 0 if !input.is_empty() && piped.pipeline.wants_input() => {
@@ -612,8 +610,8 @@ fn pipelining_changes_nothing_that_a_client_can_see() {
                     piped.says(chunk);
                 }
                 1 if !replies.is_empty() => {
-                    let (sequence, reply) = replies.remove(random.below(replies.len() as u64) as usize);
-                    piped.admission.release(1);
+                    let (sequence, admitted, reply) = replies.remove(random.below(replies.len() as u64) as usize);
+                    piped.admission.release(admitted);
                     piped.pipeline.requests.on_reply(sequence, reply, &mut piped.admission);
                     piped.advance();
                 }

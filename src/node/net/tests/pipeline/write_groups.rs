@@ -2,24 +2,14 @@
 
 use raftkv_api::{Action, Error, ErrorCode, GROUP_WRITES_MAX, Transaction, WriteId};
 use raftkv_base::SessionId;
-use raftkv_base::limits::WRITE_GROUPS_LEVEL;
 
 use super::*;
 
 /// A pipeline in lines, after its first line.
 fn joining(limits: NetLimits) -> Talk {
     let mut talk = talk_within(limits);
-    talk.pipeline.set_feature_level(WRITE_GROUPS_LEVEL);
     assert_eq!(talk.says("PING\n").hears(), "PONG\n");
     talk
-}
-
-fn results(results: Vec<Result<Outcome, Error>>) -> Reply {
-    Reply { result: Ok(Outcome::WriteGroup(results)), leader: None }
-}
-
-fn puts_done(count: usize) -> Reply {
-    results(vec![put_done().result; count])
 }
 
 #[test]
@@ -36,13 +26,6 @@ fn a_group_ends_at_a_read_or_at_a_reply_of_the_protocol() {
     talk.reply(0, puts_done(2));
     assert_eq!(talk.hears(), "OK\n(nil)\nERR no_space full\nPONG\nOK\n1\nOK\nOK\n");
     assert_eq!(talk.admission.requests(), 0);
-}
-
-#[test]
-fn a_cluster_with_an_older_member_gets_no_group() {
-    let mut talk = joining(NetLimits::default());
-    talk.pipeline.set_feature_level(WRITE_GROUPS_LEVEL - 1);
-    assert_eq!(talk.says("PUT a 1\nPUT b 1\n").asks(), ["put a", "put b"]);
 }
 
 #[test]
@@ -78,20 +61,10 @@ fn each_write_of_a_group_counts_against_the_limits_on_requests() {
 #[test]
 fn many_writes_of_a_redis_client_count_as_one_request_of_the_node() {
     let mut talk = talk_within(NetLimits::default());
-    talk.pipeline.set_feature_level(WRITE_GROUPS_LEVEL);
     talk.says("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n".repeat(129));
     assert_eq!((talk.asks(), talk.admission.requests()), (vec!["run of 129".to_string()], 3));
     assert_eq!(talk.pending[0].requests, 129, "the metrics count each write");
     talk.reply(0, puts_done(129));
-    assert_eq!((talk.hears(), talk.admission.requests()), ("+OK\r\n".repeat(129), 0));
-}
-
-#[test]
-fn many_sets_count_as_one_request_of_the_node_also_while_the_cluster_has_an_older_member() {
-    let mut talk = talk_within(NetLimits::default());
-    talk.says("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n".repeat(129));
-    assert_eq!((talk.asks().len(), talk.admission.requests()), (129, 3));
-    (0..129).for_each(|_| talk.reply(0, put_done()));
     assert_eq!((talk.hears(), talk.admission.requests()), ("+OK\r\n".repeat(129), 0));
 }
 
@@ -111,7 +84,6 @@ fn a_write_that_arrives_in_parts_joins_the_group_and_leaves_no_trace_in_the_prot
     ] {
         for cut in 1..write.len() {
             let mut talk = talk();
-            talk.pipeline.set_feature_level(WRITE_GROUPS_LEVEL);
             talk.says(greeting).says(&write[..cut]).says([&write[cut..], ping].concat()).reply(0, puts_done(1));
             assert_eq!(talk.hears(), replies, "cut at {cut}");
         }
@@ -132,7 +104,6 @@ fn simple_compound_and_other_writes_in_frames_share_a_group_in_their_order() {
         expected.push(write).unwrap();
     }
     let mut talk = talk();
-    talk.pipeline.set_feature_level(WRITE_GROUPS_LEVEL);
     assert_eq!(talk.says(input).pending[0].request, Request::WriteGroup(Box::new(expected)));
     talk.reply(0, puts_done(6));
     for id in 1..=6 {

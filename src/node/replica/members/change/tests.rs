@@ -9,7 +9,7 @@ fn done(members: &Members, change: MemberChange) -> Members {
 
 fn why(members: &Members, change: MemberChange) -> String {
     let refused = changed(members, &change, &[]).expect_err("it is refused");
-    assert_eq!(RefusedChange::from_plain_error(refused.error.clone()), refused, "older nodes need the phrase");
+    assert!(refused.reason.is_none_or(|reason| refused.error.message.contains(&reason.to_string())), "{refused:?}");
     refused.error.message
 }
 

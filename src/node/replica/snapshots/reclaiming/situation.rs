@@ -40,7 +40,8 @@ pub fn snapshot_bytes(cluster: &ClusterState, data_bytes: u64, history_bytes: u6
     EMPTY_SNAPSHOT_BYTES.saturating_add(data_bytes).saturating_add(own_history_bytes).min(u64::MAX / 8)
 }
 
-/// Whether the fallback fits too, before the node drops any file. An older cluster can't make the entry that the fallback needs.
+/// Whether the fallback fits too, before the node drops any file. Below `TRANSACTIONS_LEVEL`, a follower can't ask for the entry
+/// that the fallback needs.
 pub fn has_space_for_two(cluster: &ClusterState, attempt: ReclaimAttempt) -> bool {
     !is_short(cluster) && 2 * attempt.estimated_bytes <= attempt.free_bytes && cluster.level() >= TRANSACTIONS_LEVEL
 }

@@ -33,7 +33,7 @@ use bytes::Bytes;
 use raftkv_api::routine::Renewal;
 use raftkv_api::{CommandKind, Instruction, Routine};
 use raftkv_base::guard::{Guard, mutant};
-use raftkv_base::limits::{EXPIRED_KEYS_MAX, LOGGED_RENEWALS_LEVEL, MARKED_LEASES_LEVEL};
+use raftkv_base::limits::EXPIRED_KEYS_MAX;
 use raftkv_base::{LeaseId, LogIndex, Moment, Role, Term, lowered};
 use raftkv_interthread::lease_ends::KnownEnds;
 use raftkv_kv::{LeaseHead, TransactionError, View};
@@ -132,7 +132,7 @@ impl KeepAlives {
     pub fn is_renewing(&self, turn: &TurnContext) -> bool {
         let RenewalPhase::Renewing { from, .. } = self.phase else { return false };
         let has_inherited = turn.state.applied() >= from || mutant(Guard::RenewalAfterInheritedMarks);
-        has_inherited && led_term(&turn.cluster) == self.term && turn.cluster.level() >= MARKED_LEASES_LEVEL
+        has_inherited && led_term(&turn.cluster) == self.term
     }
 
     /// A verdict other than `Propose` holds only after the lead is confirmed.
@@ -178,7 +178,7 @@ impl KeepAlives {
         keys: &[&Bytes],
         effects: &mut Effects,
     ) -> Result<(), ProposeRefused> {
-        if turn.cluster.level() < LOGGED_RENEWALS_LEVEL || !self.is_renewing(turn) {
+        if !self.is_renewing(turn) {
             return Ok(());
         }
         for renewals in self.unlogged_renewals(keys, &turn.state).chunks(lowered!(EXPIRED_KEYS_MAX)) {

@@ -128,7 +128,7 @@ impl DataBudget {
         }
     }
 
-    /// An older leader sends no notes, and full disks can prevent an election. So the node's own figures count too.
+    /// Full disks can prevent an election. So the node's own figures count too.
     fn follow_alarm(&mut self, turn: &TurnContext) -> bool {
         if self.alarm.noted_at.is_some_and(|at| turn.now.since(at) >= EVIDENCE_LIFETIME) {
             self.alarm = SpaceAlarm::default();

@@ -89,7 +89,7 @@ pub struct DataBudget {
     own: Option<u64>,
     /// The memory that this process may use. `None`: it knows no limit.
     memory_bytes_max: Option<u64>,
-    /// The limit that each peer has announced last. 0: the peer runs an older version, which announces none.
+    /// The limit that each peer has announced last. 0: the peer has announced none.
     announced: BTreeMap<NodeId, u64>,
     /// The smallest limit of all voters.
     smallest: Option<DataLimit>,

@@ -1,34 +1,31 @@
 //! Prepares the queued writes for the cluster's feature level, before they are proposed.
 //!
-//! Older versions can't apply transactions, sessions and leases. So such a command needs its feature level:
+//! A command needs the level of its features. Below the floor, the leader first raises the level, if it can:
 //!
 //! | the entry that announces its level | the command |
 //! |---|---|
 //! | is applied, or this leader has appended it | is proposed |
 //! | may be among the entries that a new leader has not applied yet | waits with all other writes; `busy` after a second |
 //! | has no space on the disks | gets `no_space` |
-//! | can't be appended, because a member is older | gets `upgrade_needed` |
+//! | can't be appended, because a member is older or has a hold | gets `upgrade_needed` |
 //!
 //! A command with a TTL or a lease waits in the same way until a new leader knows the cluster time. A lone range delete
 //! waits until the leader can choose its form: see [`range_deletes`].
 //!
-//! The first plain writes of a new cluster wait for the level too, but are never refused. The history begins with that
-//! level, so watches would miss any earlier write.
+//! All writes wait for the floor, because watches would miss a write before the history begins. After a second, or on a full
+//! disk, the writes that the old level has go on without the floor.
 
 use std::ops::ControlFlow;
 
 use raftkv_api::redis::FLUSH_ADVICE;
 use raftkv_api::{CommandKind, Envelope, ErrorCode, LeaseCommand, Reply};
 use raftkv_base::guard::{Guard, mutant};
-use raftkv_base::limits::{
-    ACCESS_LEVEL, COMPARISONS_LEVEL, ETCD_LEVEL, EXPIRY_LEVEL, KEY_LISTS_LEVEL, NUMBER_CONDITIONS_LEVEL, REDIS_LEVEL,
-    REDIS_ONLY_ENVELOPE_VERSION, REDIS_ONLY_LEVEL, ROUTINES_LEVEL, SESSION_BASE_MAX, TRANSACTIONS_LEVEL,
-};
+use raftkv_base::limits::{EXPIRY_LEVEL, LEVEL_FLOOR, REDIS_ONLY_ENVELOPE_VERSION, REDIS_ONLY_LEVEL, SESSION_BASE_MAX};
 use raftkv_base::{SessionId, Space};
 
 use crate::cluster::ClusterState;
 use crate::cluster::availability::no_space_reply;
-use crate::cluster::levels::{all_know_level, level_in_log, maybe_raise_level, why_below_level};
+use crate::cluster::levels::{lacks_space_for_raise, level_in_log, maybe_raise_level, why_below_level};
 use crate::context::TurnContext;
 use crate::effects::Effects;
 use crate::limits::LEADER_AWAITED_MAX;
@@ -55,7 +52,7 @@ impl Proposer {
         crate::mutants::decide_conditions_early(&turn.state, &mut self.queue);
 
         let may_wait = turn.now.since(waiting_since) < LEADER_AWAITED_MAX;
-        let levels = Levels { usable: usable_level(turn), needed };
+        let levels = LevelGap { usable: usable_level(turn), needed };
         let mut outcome = self.prepare_range_deletes(turn, may_wait, effects);
         if outcome.is_continue() {
             outcome = self.refuse_above_level(turn, levels, may_wait, effects);
@@ -69,7 +66,7 @@ impl Proposer {
     fn refuse_above_level(
         &mut self,
         turn: &TurnContext,
-        levels: Levels,
+        levels: LevelGap,
         may_wait: bool,
         effects: &mut Effects,
     ) -> ControlFlow<()> {
@@ -77,7 +74,7 @@ impl Proposer {
             return ControlFlow::Continue(());
         }
         self.refuse_flushes(turn, levels, effects);
-        let message = |why| format!("{} need this version on all members: {why}", levels.missing_features());
+        let message = |why| format!("this write needs a feature that not all members have yet: {why}");
         let refusal = match lasting_refusal(turn, levels, message) {
             Some(refusal) => refusal,
             None if may_wait => return ControlFlow::Break(()),
@@ -90,7 +87,7 @@ impl Proposer {
 
     /// A flush gets its own refusal, because the end of the upgrade does not let it delete the older keys either.
     #[cold]
-    fn refuse_flushes(&mut self, turn: &TurnContext, levels: Levels, effects: &mut Effects) {
+    fn refuse_flushes(&mut self, turn: &TurnContext, levels: LevelGap, effects: &mut Effects) {
         let message = |why| format!("a flush can't spare the keys of other protocols yet: {why}; {FLUSH_ADVICE}");
         if levels.usable < REDIS_ONLY_LEVEL
             && let Some(refusal) = lasting_refusal(turn, levels, message)
@@ -101,13 +98,11 @@ impl Proposer {
         }
     }
 
-    /// The feature level that the queued commands need. 0: every version can apply them.
+    /// The feature level that the queued commands need. 0: they are plain writes, and the floor is applied.
     #[inline]
     fn needed_level(&self, cluster: &ClusterState) -> u32 {
         let Some(version) = self.queue.iter().map(Proposal::version).max() else { return 0 };
-        // If all members can keep a history, it must begin before the next write, or watches would miss that write.
-        let begins_history = cluster.level() < TRANSACTIONS_LEVEL && all_know_level(cluster, TRANSACTIONS_LEVEL);
-        Envelope::level_of(version).max(if begins_history { TRANSACTIONS_LEVEL } else { 0 })
+        Envelope::level_of(version).max(if cluster.level() < LEVEL_FLOOR { LEVEL_FLOOR } else { 0 })
     }
 
     /// Chooses the form of the lone range deletes. Returns `Break` if they must wait for that choice.
@@ -119,8 +114,6 @@ impl Proposer {
         if range_deletes::can_choose_form(turn) {
             if turn.cluster.level() >= LARGE_RANGE_DELETES_LEVEL {
                 self.queue.iter_mut().for_each(|proposal| proposal.lift_limit_of_range_delete(&turn.state));
-            } else {
-                self.queue.iter_mut().for_each(Proposal::keep_limit_of_range_delete);
             }
         } else if may_wait {
             return ControlFlow::Break(());
@@ -150,33 +143,9 @@ impl Proposer {
 
 /// The feature level that this leader can use, and the one that the queued commands need.
 #[derive(Clone, Copy)]
-struct Levels {
+struct LevelGap {
     usable: u32,
     needed: u32,
-}
-
-impl Levels {
-    /// Names the missing features for a client. Far below the needed level, the oldest missing features are named.
-    fn missing_features(self) -> &'static str {
-        if self.usable < TRANSACTIONS_LEVEL {
-            return "conditions, transactions, sessions and expiry";
-        }
-        if self.usable < EXPIRY_LEVEL {
-            return "leases and expiry";
-        }
-        // From the highest level down.
-        match self.needed {
-            NUMBER_CONDITIONS_LEVEL.. => "conditions on numbers",
-            COMPARISONS_LEVEL.. => "writes that compare more than 4096 keys or 64 MiB",
-            KEY_LISTS_LEVEL.. => "deletes of more than 4096 named keys",
-            REDIS_LEVEL.. => "Redis's scripts, databases, channels and prefix",
-            ACCESS_LEVEL.. => "users, roles and quotas",
-            // The remaining features all build on routines.
-            _ if self.usable < ROUTINES_LEVEL => "most commands of Redis and etcd",
-            ETCD_LEVEL.. => "values above 1 MiB and some requests of etcd",
-            _ => "routines in sessions",
-        }
-    }
 }
 
 /// The level at which this leader's next entry is applied. Until the leader knows the cluster time, it can't use the levels whose
@@ -190,11 +159,17 @@ fn usable_level(turn: &TurnContext) -> u32 {
 /// The reply to a command that needs a higher level than the usable one. `None`: the level may still rise. `message` gets the reason
 /// for the low level.
 #[cold]
-fn lasting_refusal(turn: &TurnContext, levels: Levels, message: impl FnOnce(String) -> String) -> Option<Reply> {
+fn lasting_refusal(turn: &TurnContext, levels: LevelGap, message: impl FnOnce(String) -> String) -> Option<Reply> {
     if turn.cluster.raft().usable_space(turn.now) == Space::Exhausted {
         return Some(no_space_reply(turn));
     }
-    let why =
-        why_below_level(&turn.cluster, levels.needed).filter(|_| turn.state.has_applied_own_entry(&turn.cluster))?;
-    Some(Reply::refused(ErrorCode::UpgradeNeeded, message(why), turn.cluster.leader()))
+    // An unapplied entry may raise the level.
+    if !turn.state.has_applied_own_entry(&turn.cluster) || level_in_log(&turn.cluster) >= levels.needed {
+        return None;
+    }
+    // No member holds back the floor.
+    match why_below_level(&turn.cluster, levels.needed).filter(|_| levels.needed > LEVEL_FLOOR) {
+        Some(why) => Some(Reply::refused(ErrorCode::UpgradeNeeded, message(why), turn.cluster.leader())),
+        None => lacks_space_for_raise(turn).then(|| no_space_reply(turn)),
+    }
 }

@@ -102,7 +102,6 @@ fn ask(mut client: Client, me: Me, may_rejoin: bool, shared: &SharedState, ends:
                     return await_leader(id, &address, shared, ends);
                 }
                 Ok(Outcome::ChangeRefused(refused)) => Err(explain(*refused)),
-                Err(Error::Refused(error)) => Err(explain(RefusedChange::from_plain_error(error))),
                 answer => answer.map_err(|error| reason(&error)),
             },
         };

@@ -10,9 +10,9 @@ use raftkv_health::check::{Answers, AskedNode, CheckFault, StorageAnswer};
 use serde_json::{Value, json};
 
 use super::{CATCH_UP, LOOK_AGAIN, login_refusal, members, storage, verdict};
+use crate::Exit;
 use crate::arguments::client::ServerArgs;
 use crate::output::{emit, emit_json, print_error};
-use crate::{Exit, output};
 
 /// How long the command asks while a node is not well.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -116,8 +116,8 @@ impl Round {
             storage: match storage {
                 Some(Ok(stored)) => StorageAnswer::Report(stored),
                 Some(Err(error)) if error.is(ErrorCode::PermissionDenied) => StorageAnswer::Denied,
-                Some(Err(error)) if !output::is_from_older_node(error) => StorageAnswer::Failed(error.why()),
-                Some(Err(_)) | None => StorageAnswer::Unavailable,
+                Some(Err(error)) => StorageAnswer::Failed(error.why()),
+                None => StorageAnswer::Unavailable,
             },
         });
         let leader = self.leading.as_ref().map(|leading| leading.id);

@@ -201,7 +201,7 @@ fn only_named(client: &Client) -> ClusterStatus {
     ClusterStatus { nodes: client.addresses().iter().map(look).collect() }
 }
 
-/// The members as the leader sees them. `None`: there is no leader, it does not answer soon, or its version is older.
+/// The members as the leader sees them. `None`: there is no leader, or it does not answer soon.
 pub fn members(client: &Client, leading: Option<&Leading>) -> Option<MemberList> {
     let leader = leading?;
     let addresses = match leader.unreachable_because {

@@ -29,8 +29,7 @@ pub struct Stored<'a> {
     pub is_denied: bool,
 }
 
-/// Nodes of older versions don't know these figures, so they are shown without them. The same holds for nodes that don't answer in
-/// time.
+/// A node that does not answer in time is shown without these figures.
 pub fn ask<'a>(client: &Client, cluster_status: &'a ClusterStatus) -> Stored<'a> {
     let answers = ask_each(client, cluster_status);
     let is_denied =

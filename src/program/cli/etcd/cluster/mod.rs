@@ -21,11 +21,9 @@ mod running;
 use std::time::Duration;
 
 use initial::InitialCluster;
-use raftkv_api::release::{HOLD_VARIABLE, Release, UpgradeHold};
-use raftkv_base::limits::{MEMBER_FOLDER_LEVEL, PROFILES_LEVEL};
 use raftkv_base::url::Scheme;
 use raftkv_base::{LogIndex, MemberProfile, NodeId};
-use raftkv_disk::{DirectoryOwner, Layout, Wanted};
+use raftkv_disk::{DirectoryOwner, Wanted};
 use raftkv_interthread::events::KnownMembers;
 use raftkv_interthread::status::NodeCondition;
 use raftkv_net::{LocalAccess, MemberQuery};
@@ -70,18 +68,7 @@ fn member_settings(flags: &Flags) -> MemberSettings {
     }
 }
 
-/// Refuses to begin a cluster, by `what`, that the held release could not read. Its data would lie inside the folder `member`.
-pub fn check_hold(hold: Option<UpgradeHold>, what: &str) -> Result<(), String> {
-    let Some(UpgradeHold { release, .. }) = hold.filter(|hold| hold.level < MEMBER_FOLDER_LEVEL) else { return Ok(()) };
-    let oldest_reader = Release::oldest_with_level(MEMBER_FOLDER_LEVEL);
-    Err(format!(
-        "{HOLD_VARIABLE}={release} rules out {what}, because only raftkv {oldest_reader} and later could read the result; remove \
-         that variable, or set it to {oldest_reader}"
-    ))
-}
-
-/// Returns the layout for a directory that has none yet.
-pub fn apply(flags: &Flags, tls: &EtcdTls, setup: &mut Setup) -> Result<Layout, String> {
+pub fn apply(flags: &Flags, tls: &EtcdTls, setup: &mut Setup) -> Result<(), String> {
     let Setup { settings, more, .. } = setup;
     let certificates = tls.peers.as_ref().map(|tls| tls.certificates.clone());
     let member = member_settings(flags);
@@ -91,31 +78,26 @@ pub fn apply(flags: &Flags, tls: &EtcdTls, setup: &mut Setup) -> Result<Layout, 
     }
     settings.advertise = own_profile(flags).address().to_string();
     let may_rejoin = more.auto_rejoin;
-    let (start, layout) = match DirectoryOwner::read(&settings.data_dir).map_err(word)? {
+    let start = match DirectoryOwner::read(&settings.data_dir).map_err(word)? {
         DirectoryOwner::Member(identity) => {
             settings.id = identity.node;
             settings.cluster_name = identity.cluster_name;
-            (MemberStart::Resume, Layout::InMember)
+            MemberStart::Resume
         }
         DirectoryOwner::Provisional(identity) => first_start(
             flags,
             EmptyDirectory { instance: Some(identity.instance), may_rejoin },
             certificates.clone(),
-            more.hold,
             settings,
         )?,
-        DirectoryOwner::Nobody => first_start(
-            flags,
-            EmptyDirectory { instance: None, may_rejoin },
-            certificates.clone(),
-            more.hold,
-            settings,
-        )?,
+        DirectoryOwner::Nobody => {
+            first_start(flags, EmptyDirectory { instance: None, may_rejoin }, certificates.clone(), settings)?
+        }
     };
     // With data, even a faulty value stops no start.
     let other_urls = InitialCluster::parse(flags).map(|initial| initial.other_urls()).unwrap_or_default();
     more.named_member = Some(NamedMember { settings: member, start, other_urls, certificates });
-    Ok(layout)
+    Ok(())
 }
 
 /// Chooses the id of a member without data.
@@ -123,9 +105,8 @@ fn first_start(
     flags: &Flags,
     directory: EmptyDirectory,
     certificates: Option<Certificates>,
-    hold: Option<UpgradeHold>,
     settings: &mut Settings,
-) -> Result<(MemberStart, Layout), String> {
+) -> Result<MemberStart, String> {
     let initial = InitialCluster::parse(flags)?;
     let query =
         MemberQuery { id: initial.own_id(), address: initial.own_urls()[0].address.as_str().into(), certificates };
@@ -139,9 +120,8 @@ fn first_start(
         match former_id.zip(running) {
             Some((id, running)) => join(id, running, settings),
             None => {
-                check_hold(hold, "a new cluster")?;
                 settings.id = initial.own_id();
-                (MemberStart::Form(founders), Layout::InMember)
+                MemberStart::Form(founders)
             }
         }
     };
@@ -150,23 +130,18 @@ fn first_start(
     Ok(start)
 }
 
-fn join(id: NodeId, running: RunningCluster, settings: &mut Settings) -> (MemberStart, Layout) {
+fn join(id: NodeId, running: RunningCluster, settings: &mut Settings) -> MemberStart {
     settings.id = id;
     settings.cluster_name = running.name;
-    // Below this level, the operator may still return to a program that knows only the flat layout.
-    let layout = if running.level < MEMBER_FOLDER_LEVEL { Layout::Flat } else { Layout::InMember };
-    (MemberStart::Join(running.members.profiles.clone()), layout)
+    MemberStart::Join(running.members.profiles.clone())
 }
 
-/// Whether the list of members has this member's name and client URLs, or can't have them because of older members.
+/// Whether the list of members has this member's name and client URLs.
 pub fn is_published(flags: &Flags, access: &LocalAccess) -> bool {
     let roster = access.roster.get();
     let KnownMembers { members, index, committed } = &roster.known;
     let Some(own) = access.roster.own().and_then(|id| members.get(id)) else { return false };
-    let is_shown = match members.profiles.get(&own.id) {
-        Some(listed) => listed.shows(&own_profile(flags)),
-        None => members.all().count() > 1 && access.shared.served.level_at_most() < PROFILES_LEVEL,
-    };
+    let is_shown = members.profiles.get(&own.id).is_some_and(|listed| listed.shows(&own_profile(flags)));
     is_shown && *index > LogIndex::ZERO && index == committed
 }
 

@@ -28,8 +28,6 @@ pub struct EmptyDirectory {
 pub struct RunningCluster {
     pub name: String,
     pub members: Arc<Members>,
-    /// The feature level, or a lower one.
-    pub level: u32,
     /// The log entry that names the members.
     index: LogIndex,
 }
@@ -42,11 +40,9 @@ impl RunningCluster {
         for (url, answer) in urls.iter().zip(query.ask_all(urls)) {
             match answer {
                 Ok(QueryReply {
-                    cluster_name,
-                    report: ClusterReport { members: Some(members), index, level, .. },
-                    ..
+                    cluster_name, report: ClusterReport { members: Some(members), index, .. }, ..
                 }) => {
-                    answers.push(RunningCluster { name: cluster_name, members, level, index });
+                    answers.push(RunningCluster { name: cluster_name, members, index });
                 }
                 Ok(_) => failures.push(format!("{url}: it belongs to no cluster yet")),
                 // etcd takes the query for an incomplete request in HTTP.
@@ -61,7 +57,7 @@ impl RunningCluster {
         if urls.is_empty() {
             failures.push("--initial-cluster names no other member, and this one has no data".to_string());
         }
-        let newest = answers.into_iter().max_by_key(|answer| (answer.index, answer.level));
+        let newest = answers.into_iter().max_by_key(|answer| answer.index);
         newest.ok_or_else(|| format!("cannot fetch cluster info from peer urls: {}", failures.join("; ")))
     }
 

@@ -95,8 +95,8 @@ pub struct NodeArgs {
     #[arg(num_args = 0..=1, default_missing_value = "on")]
     pub auto_rejoin: bool,
 
-    /// Hold the upgrade: the cluster turns on nothing that this older version can't read, so each node can return to it. Set
-    /// this as the variable RAFTKV_NODE_COMPATIBLE_WITH, because older programs refuse the option; see raftkv manual upgrades
+    /// Hold the upgrade: the cluster turns on nothing that this older version can't read, so each node can return to it. The
+    /// variable RAFTKV_NODE_COMPATIBLE_WITH does the same; see raftkv manual upgrades
     #[arg(long, value_name = "VERSION")]
     pub compatible_with: Option<UpgradeHold>,
 

@@ -16,7 +16,6 @@ use std::path::{Path, PathBuf};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, Subcommand};
 pub use file::parse_file;
-use raftkv_api::release::HOLD_VARIABLE;
 use raftkv_base::NodeOption;
 use raftkv_server::node::start::listen::about_open_port;
 use raftkv_server::node::start::load_tls;
@@ -182,13 +181,6 @@ impl Sources {
         sources.add(variables::read())?;
         if let Some(config) = sources.0.get("config") {
             sources.add(file::read(Path::new(&config.values[0]))?)?;
-        }
-        if let Some(hold) = sources.0.get("compatible-with").filter(|hold| hold.source != HOLD_VARIABLE) {
-            print_error(&format!(
-                "warning: {}: older versions refuse compatible-with, so remove it before you go back; they ignore the \
-                 variable {HOLD_VARIABLE}",
-                hold.source
-            ));
         }
         let mut further = sources.further().peekable();
         if (further.peek().is_some() || sources.0.contains_key("config")) && !sources.0.contains_key("id") {

@@ -1,4 +1,4 @@
-//! The flat layout of version 0.3.1. A node keeps it for as long as its cluster can return to that program.
+//! The flat layout of version 0.3.1. A node keeps it until its data have a format that 0.3.1 refuses.
 //!
 //! ```text
 //! DATA/                      an ordinary data directory

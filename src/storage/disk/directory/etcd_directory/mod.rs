@@ -39,7 +39,7 @@ pub use fence::{LOG_FENCE, fence_log, is_etcd_log_file};
 pub(crate) use flat::is_fenced as has_flat_fence;
 use raftkv_base::guard::{Guard, mutant};
 pub use relocation::relocate;
-pub use takeover::{Layout, TakeoverDirectory};
+pub use takeover::TakeoverDirectory;
 
 use crate::directory::ownership::check_readable;
 use crate::error::OpenError;

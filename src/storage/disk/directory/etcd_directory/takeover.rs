@@ -27,7 +27,7 @@ use super::{
     check_has_database_fence, check_is_unambiguous, fence, flat, has, has_node, is_mount_point, node_folder, refusal,
     relocation, start_file, trial,
 };
-use crate::directory::data_dir::{DataDir, create_directory, random_u128};
+use crate::directory::data_dir::{DataDir, create_directory};
 use crate::directory::identity::{IDENTITY_FILE, Identity, Wanted};
 use crate::directory::new_directory::remove;
 use crate::directory::ownership::{check_writable, explain_denial, try_write};
@@ -36,15 +36,6 @@ use crate::disk::read_only::ReadOnlyDisk;
 use crate::disk::real::{RealDisk, sync_directory};
 use crate::disk::{Disk, file_error};
 use crate::error::OpenError;
-use crate::wal::segment::WAL_DIR;
-
-/// Where a node without data puts its files.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Layout {
-    /// Beside `member`, where version 0.3.1 finds them.
-    Flat,
-    InMember,
-}
 
 /// A directory that etcd's options name.
 #[doc(hidden)]
@@ -263,16 +254,10 @@ impl TakeoverDirectory {
         self.replace_etcd_folders(UNUSED)
     }
 
-    /// Makes the directory ready for the node's start, and moves the node's files into `member` if that is due. `layout` and
-    /// `wanted` count only if there is no node yet.
-    pub fn prepare_for_node(&self, layout: Layout, wanted: &Wanted) -> Result<(), OpenError> {
+    /// Makes the directory ready for the node's start, and moves the node's files into `member` if that is due.
+    pub fn prepare_for_node(&self) -> Result<(), OpenError> {
         if fence::has_etcd_files(&self.member) {
             return Err(refusal(&self.path, "has just got files of etcd; stop etcd"));
-        }
-        // etcd's `--wal-dir` may have the name that the flat layout needs.
-        if layout == Layout::Flat && !self.has_node() && !has(&self.path, MEMBER) && !has(&self.path, WAL_DIR) {
-            // A fence without an identity would look like an incomplete copy.
-            Identity::open(&RealDisk::open(&self.path)?, wanted, InstanceId(random_u128()?))?;
         }
         if flat::has_node(&self.path) {
             flat::fence(&self.path)?;
@@ -280,8 +265,8 @@ impl TakeoverDirectory {
         }
         if flat::has_node(&self.path) {
             log::warn!(
-                "the data are beside {}, not in it, so wipe and copy the whole data directory. They move at the first restart after \
-                 all members run version 0.3.2 or later (raftkv manual etcd-operations#etcds-runbooks)",
+                "the data are beside {}, not in it, so wipe and copy the whole data directory. They move at the next restart, \
+                 if the cluster has had a leader until then",
                 self.member.display()
             );
             return Ok(());

@@ -47,10 +47,20 @@ fn take_over(directory: &TakeoverDirectory) {
     directory.publish().unwrap();
 }
 
-fn started(layout: Layout) -> (TempDir, InstanceId) {
+fn started() -> (TempDir, InstanceId) {
+    started_in(tempfile::tempdir().unwrap())
+}
+
+/// A directory from `raftkv node` begins flat.
+fn started_flat() -> (TempDir, InstanceId) {
     let folder = tempfile::tempdir().unwrap();
+    drop(DataDir::open(folder.path(), &wanted()).unwrap());
+    started_in(folder)
+}
+
+fn started_in(folder: TempDir) -> (TempDir, InstanceId) {
     fs::create_dir(folder.path().join("fixtures")).unwrap();
-    open(folder.path()).unwrap().prepare_for_node(layout, &wanted()).unwrap();
+    open(folder.path()).unwrap().prepare_for_node().unwrap();
     let instance = instance(folder.path());
     (folder, instance)
 }
@@ -90,12 +100,12 @@ fn outdated_data_of_etcd_are_never_taken_over_again() {
 #[test]
 fn a_half_wiped_member_is_refused_with_both_ways_on() {
     for wipe in ["rm -r member/wal member/snap", "rm -r member/wal", "rm -rf member/wal/* member/snap"] {
-        let (folder, before) = started(Layout::InMember);
+        let (folder, before) = started();
         shell(folder.path(), wipe);
         let why = refusal(open(folder.path()));
         assert!(why.contains("To finish the wipe"), "{why}");
         shell(folder.path(), why.split_once("run: ").unwrap().1);
-        open(folder.path()).unwrap().prepare_for_node(Layout::InMember, &wanted()).unwrap();
+        open(folder.path()).unwrap().prepare_for_node().unwrap();
         assert_eq!(instance(folder.path()), before);
         assert!(folder.path().join("member/snap").is_symlink());
     }
@@ -103,7 +113,7 @@ fn a_half_wiped_member_is_refused_with_both_ways_on() {
 
 #[test]
 fn with_a_separate_log_the_removal_of_snap_is_a_wipe() {
-    let (folder, before) = started(Layout::InMember);
+    let (folder, before) = started();
     let open = || TakeoverDirectory::open(folder.path(), Some(&folder.path().join("volume")));
     shell(folder.path(), "rm member/snap");
     shell(folder.path(), refusal(open()).split_once("run: ").unwrap().1);
@@ -118,9 +128,8 @@ fn a_copy_that_is_put_back_in_part_or_over_newer_data_is_refused() {
         ("rm -r member/snap member/wal; tar -xf copy member/snap member/wal", "from different times"),
         ("tar -xf copy", "from different times"),
     ] {
-        let (folder, before) = started(Layout::InMember);
-        let start =
-            || open(folder.path()).and_then(|directory| directory.prepare_for_node(Layout::InMember, &wanted()));
+        let (folder, before) = started();
+        let start = || open(folder.path()).and_then(|directory| directory.prepare_for_node());
         shell(folder.path(), "tar -cf copy member");
         start().unwrap();
         shell(folder.path(), put_back);
@@ -136,15 +145,15 @@ fn an_empty_log_folder_with_the_name_of_a_nodes_log_is_no_node() {
     let folder = tempfile::tempdir().unwrap();
     fs::create_dir(folder.path().join("wal")).unwrap();
     assert_eq!(DirectoryOwner::read(folder.path()).unwrap(), DirectoryOwner::Nobody);
-    open(folder.path()).unwrap().prepare_for_node(Layout::Flat, &wanted()).unwrap();
+    open(folder.path()).unwrap().prepare_for_node().unwrap();
     assert!(DataDir::open(folder.path(), &wanted()).is_ok());
 }
 
 #[test]
 fn a_file_for_an_installer_in_place_of_the_link_is_no_database() {
-    let (folder, before) = started(Layout::InMember);
+    let (folder, before) = started();
     shell(folder.path(), "rm member/snap; mkdir member/snap; echo raftkv > member/snap/db");
-    open(folder.path()).unwrap().prepare_for_node(Layout::InMember, &wanted()).unwrap();
+    open(folder.path()).unwrap().prepare_for_node().unwrap();
     assert_eq!(instance(folder.path()), before);
     assert!(folder.path().join("member/snap/db").is_file());
 }
@@ -160,7 +169,7 @@ fn a_copy_of_the_flat_fence_alone_is_no_empty_member() {
 fn a_copy_of_member_from_an_unfinished_move_opens_only_with_the_identity() {
     let parts = ["wal", "term", "identity"];
     for count in 0..=parts.len() {
-        let ((folder, before), copy) = (started(Layout::Flat), tempfile::tempdir().unwrap());
+        let ((folder, before), copy) = (started_flat(), tempfile::tempdir().unwrap());
         shell(folder.path(), "mkdir wal; touch term; mv member proxy; mkdir -p member/raftkv.unfinished");
         fence::fence_member(&folder.path().join(MEMBER)).unwrap();
         parts[..count].iter().for_each(|part| shell(folder.path(), &format!("mv {part} member/raftkv.unfinished")));
@@ -184,7 +193,7 @@ fn a_move_that_was_interrupted_within_a_folder_goes_on() {
     let within_node = "mv wal term identity member/raftkv.unfinished; cd member; mkdir -p raftkv/wal; \
                        mv raftkv.unfinished/wal/1 raftkv/wal";
     for interrupted in [within_wal, within_node] {
-        let (folder, before) = started(Layout::Flat);
+        let (folder, before) = started_flat();
         shell(folder.path(), "mkdir wal; touch term wal/1 wal/2; mv member proxy; mkdir -p member/raftkv.unfinished");
         fence::fence_member(&folder.path().join(MEMBER)).unwrap();
         shell(folder.path(), interrupted);
@@ -208,8 +217,8 @@ fn a_trial_of_the_fence_leaves_no_name_and_removes_those_of_a_killed_trial() {
 
 #[test]
 fn the_flat_layout_stays_while_the_old_program_can_return() {
-    let (folder, before) = started(Layout::Flat);
-    open(folder.path()).unwrap().prepare_for_node(Layout::InMember, &wanted()).unwrap();
+    let (folder, before) = started_flat();
+    open(folder.path()).unwrap().prepare_for_node().unwrap();
     assert!(folder.path().join(MEMBER).is_file() && folder.path().join("identity").is_file());
     assert_eq!(instance(folder.path()), before);
 }
@@ -262,7 +271,7 @@ fn a_takeover_that_the_old_program_has_begun_goes_on_from_each_of_its_steps() {
             directory.fence().unwrap();
             directory.publish().unwrap();
         }
-        directory.prepare_for_node(Layout::InMember, &wanted()).unwrap();
+        directory.prepare_for_node().unwrap();
         assert_eq!(instance(folder.path()), InstanceId(5), "after {count} steps");
     }
 }

@@ -41,7 +41,7 @@ ALL = [
     Stage("etcd", "init", statefulset.start_etcd, "runs etcd as a StatefulSet"),
     Stage("takeover", "etcd", statefulset.takeover, "switches that StatefulSet to raftkv"),
     Stage("bitnami", "etcd", chart_restores.move_from_bitnami, "moves its data and its password to the chart"),
-    Stage("manifest", "init", manifest.apply_over_release, "applies kubernetes.yaml over that of version 0.3.1"),
+    Stage("manifest", "init", manifest.apply_over_release, "applies kubernetes.yaml over that of version 0.3.5"),
 ]
 STAGES = {stage.name: stage for stage in ALL}
 

@@ -3,9 +3,9 @@
 import re
 
 from ...hosts import REPOSITORY, Failure
-from ...validate.checks import RELEASED_COMMIT
+from ...validate.previous_chart import RELEASED_COMMIT
 from ..cluster import kubectl
-from ..members import PODS, etcdctl, pod_ids, raftkv, wait_for_members
+from ..members import PODS, etcdctl, raftkv, wait_for_members
 from ..packages import image, run_in_archive
 from ..processes import expect, run
 from ..volumes import create_volumes, volume_of
@@ -25,9 +25,7 @@ def apply_over_release() -> None:
     wait_for_members(3)
     raftkv("put greeting hello")
     volumes = [volume_of(pod) for pod in PODS]
-    old_pods = pod_ids()
     apply_manifest(run_in_archive("cat kubernetes.yaml"))
     wait_for_members(3)
-    expect("all pods are new", pod_ids() & old_pods, set())
-    expect("they have kept their volumes", [volume_of(pod) for pod in PODS], volumes)
-    expect("etcdctl reads the old key at the new port", etcdctl("get greeting --print-value-only"), "hello")
+    expect("the pods have kept their volumes", [volume_of(pod) for pod in PODS], volumes)
+    expect("etcdctl reads the old key", etcdctl("get greeting --print-value-only"), "hello")
