@@ -65,6 +65,7 @@ pub use requests::check::check_key;
 #[doc(hidden)]
 pub use requests::check::{
     check_condition, check_lease, check_length, check_numbered_routine, check_routine, check_size, check_transaction,
+    check_value,
 };
 pub use requests::command::{Operation, Written};
 #[doc(hidden)]

@@ -74,12 +74,27 @@ impl DraftChanges {
             return Some(PendingChanges::new(changes, expiries, cleared));
         }
         paths.sort_unstable_by_key(|(address, _)| *address);
-        for (key, record) in &changes {
+        let path_to = |key: &Bytes| {
             let hint = paths.binary_search_by_key(&key.as_ptr().addr(), |(address, _)| *address);
-            writer.set_at(hint.map_or_else(|_| Path::default(), |at| paths[at].1), key, record.as_ref());
+            hint.map_or_else(|_| Path::default(), |at| paths[at].1)
+        };
+        let changes = changes.iter().map(|(key, record)| (path_to(key), &key[..], record.as_ref()));
+        if changes.len() > PREFETCHED_MAX {
+            write_with_prefetch(&Vec::from_iter(changes), writer);
+        } else {
+            changes.for_each(|(path, key, record)| writer.set_at(path, key, record));
         }
         expiries.iter().for_each(|(key, expiry)| writer.set_expiry(key, *expiry));
         None
+    }
+}
+
+/// The first keys of a long list have left the processor's caches while the draft grew.
+#[inline(never)]
+fn write_with_prefetch(changes: &[(Path, &[u8], Option<&Record>)], writer: &mut KeyWriter<'_>) {
+    for chunk in changes.chunks(PREFETCHED_MAX) {
+        writer.tree().prefetch_at(chunk.iter().map(|(path, ..)| *path));
+        chunk.iter().for_each(|&(path, key, record)| writer.set_at(path, key, record));
     }
 }
 
@@ -199,7 +214,7 @@ impl<'a> Draft<'a> {
         let is_cleared = self.is_cleared(key);
         let change = self.changes.entry(key.clone());
         let old = match &change {
-            Entry::Occupied(changed) => changed.get().clone(),
+            Entry::Occupied(changed) => changed.get().as_ref(),
             Entry::Vacant(_) if is_cleared => None,
             Entry::Vacant(_) => {
                 let records = self.stored.records();
@@ -209,15 +224,13 @@ impl<'a> Draft<'a> {
                 if stored.is_some() {
                     self.paths.push((key.as_ptr().addr(), path));
                 }
-                stored.cloned()
+                stored
             }
         };
         let record = match old {
-            Some(mut record) => {
-                self.replaced_bytes += record.value().len();
-                // The record is shared, so this makes a new one.
-                self.maker.change(&mut record, value, self.stored.revision().next());
-                record
+            Some(old) => {
+                self.replaced_bytes += old.value().len();
+                self.maker.next_version(old, value, self.stored.revision().next())
             }
             None => {
                 self.keys += 1;

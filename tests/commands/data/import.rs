@@ -21,6 +21,18 @@ fn the_exports_of_consul_and_etcd_store_their_values() {
     assert_eq!((cut.status.code(), &said["keys"], &said["skip"]), (Some(1), &1.into(), &0.into()), "{said}");
 }
 
+/// The import sorts each list of writes, and the node writes a long list in chunks.
+#[test]
+fn the_last_value_of_a_key_wins_in_an_unsorted_text() {
+    let cluster = Processes::start(1);
+    let puts = |value: u32| (0..100).map(move |at| format!("PUT k{:02} {value}\n", at * 37 % 100));
+    for last in [3, 6] {
+        succeed(&cluster, &["import"], String::from_iter((last - 2..=last).flat_map(puts)));
+        let expected = String::from_iter((0..100).map(|key| format!("PUT k{key:02} {last}\n")));
+        assert_eq!(without_marks(succeed(&cluster, &["export"], "")), expected);
+    }
+}
+
 #[test]
 fn a_cut_value_replaces_no_whole_one_and_is_stored_only_with_a_warning() {
     let cluster = Processes::start(1);

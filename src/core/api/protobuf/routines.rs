@@ -60,10 +60,10 @@ pub fn encode(routine: &Routine) -> Bytes {
     out.into()
 }
 
-/// The caller checks the limits of keys and values.
-pub fn decode(code: &[u8]) -> Option<Routine> {
+/// The keys and values of puts share the memory of `code`. The caller checks the limits of keys and values.
+pub fn decode(code: &Bytes) -> Option<Routine> {
     let mut from = Unpacker(code);
-    let root = ElementBudget(Cell::new(ROUTINE_PARTS_MAX)).instruction(&mut from, 0)?;
+    let root = ElementBudget(Cell::new(ROUTINE_PARTS_MAX)).instruction(code, &mut from, 0)?;
     from.end(Routine::new(root))
 }
 
@@ -258,9 +258,10 @@ impl ElementBudget {
         })
     }
 
-    fn instruction(&self, from: &mut Unpacker<'_>, depth: usize) -> Option<Instruction> {
+    /// `from` reads a part of `code`.
+    fn instruction(&self, code: &Bytes, from: &mut Unpacker<'_>, depth: usize) -> Option<Instruction> {
         use Instruction::*;
-        let inner = |from: &mut Unpacker<'_>| self.instruction(from, depth + 1);
+        let inner = |from: &mut Unpacker<'_>| self.instruction(code, from, depth + 1);
         Some(match from.tag().filter(|_| depth <= ROUTINE_DEPTH_MAX)? {
             0 => If {
                 conditions: self.list(from, unpack_condition)?,
@@ -274,7 +275,11 @@ impl ElementBudget {
             5 => CountKeys,
             6 => Scan { scan: from.scan()?.into(), at: from.option(Unpacker::revision)? },
             7 => Page { scan: from.scan()?.into(), at: from.option(Unpacker::revision)? },
-            8 => Put { key: from.bytes()?, value: from.bytes()?, expiry: unpack_expiry(from)? },
+            8 => Put {
+                key: code.slice_ref(from.sized()?),
+                value: code.slice_ref(from.sized()?),
+                expiry: unpack_expiry(from)?,
+            },
             9 => Retime { key: from.bytes()?, expiry: unpack_expiry(from)? },
             10 => Copy { from: from.bytes()?, to: from.bytes()? },
             11 => Splice { key: from.bytes()?, offset: from.option(Unpacker::number)?, bytes: from.bytes()? },

@@ -302,7 +302,9 @@ pub fn check_length(what: &str, key: &[u8]) -> Result<(), Error> {
     Ok(())
 }
 
-fn check_value(value: &Bytes) -> Result<(), Error> {
+#[doc(hidden)]
+#[inline]
+pub fn check_value(value: &Bytes) -> Result<(), Error> {
     if value.len() > VALUE_BYTES_MAX {
         let length = value.len();
         let message = format!("the value has {length} bytes, the limit is {VALUE_BYTES_MAX}; store it in parts");

@@ -21,6 +21,7 @@
 //! bytes for the same data.
 
 use raftkv_api::prefetch::prefetch;
+use smallvec::SmallVec;
 // Without weak references, the test for a single owner is a plain load. The standard library needs an atomic exchange.
 use triomphe::Arc;
 
@@ -179,6 +180,24 @@ impl<R: Keyed> Tree<R> {
             ways.iter().for_each(|(_, node)| node.prefetch_keys());
         }
         paths
+    }
+
+    /// Like [`Tree::prefetch`], for at most [`PREFETCHED_MAX`] known `paths`. It compares no key, and a stale path only wastes a
+    /// prefetch.
+    pub fn prefetch_at(&self, paths: impl Iterator<Item = Path>) {
+        let mut ways: SmallVec<_, PREFETCHED_MAX> = paths.map(|path| (path, &*self.root)).collect();
+        while !ways.is_empty() {
+            for (mut path, node) in std::mem::take(&mut ways) {
+                match (node, path.take_step()) {
+                    (TreeNode::Inner(inner), Some(at)) if let Some(child) = inner.children.get(at) => {
+                        prefetch(&**child, size_of::<TreeNode<R>>());
+                        ways.push((path, child));
+                    }
+                    (TreeNode::Leaf(leaf), Some(at)) if let Some(item) = leaf.get(at) => item.prefetch(),
+                    _ => {}
+                }
+            }
+        }
     }
 }
 

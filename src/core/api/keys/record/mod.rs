@@ -61,10 +61,15 @@ impl RecordMaker {
     /// shared and the old value has the same length. Many keys keep the length of their value, and an allocation is a
     /// large part of the work for a put.
     pub fn change(&mut self, record: &mut Record, value: &[u8], revision: Revision) {
-        let about = RecordMetadata::new(record.create_revision(), revision, record.version() + 1, record.key());
+        let about = record.next_metadata(revision);
         if !record.overwrite(about, value) {
             *record = self.make(about, record.key(), value);
         }
+    }
+
+    /// Like [`RecordMaker::change`], but `old` stays as it is.
+    pub fn next_version(&mut self, old: &Record, value: &[u8], revision: Revision) -> Record {
+        self.make(old.next_metadata(revision), old.key(), value)
     }
 
     /// A record that existed before, with all its numbers.
@@ -99,6 +104,11 @@ impl RecordMaker {
 }
 
 impl Record {
+    #[inline]
+    fn next_metadata(&self, revision: Revision) -> RecordMetadata {
+        RecordMetadata::new(self.create_revision(), revision, self.version() + 1, self.key())
+    }
+
     /// The greatest version. At a million puts per second, a key reaches it after 70 years.
     pub const VERSION_MAX: u64 = RecordMetadata::VERSION_MAX;
 

@@ -269,11 +269,17 @@ impl Operation {
 
     /// The most bytes that a command with only this operation takes in a log entry.
     pub fn cost_bytes(&self) -> usize {
-        let bytes = match self {
-            Operation::Put { key, value } => key.len() + value.len(),
-            Operation::Delete { key } => key.len(),
-        };
-        bytes + COMMAND_OVERHEAD_BYTES
+        match self {
+            Operation::Put { key, value } => Operation::cost_bytes_of(key, value),
+            Operation::Delete { key } => Operation::cost_bytes_of(key, &[]),
+        }
+    }
+
+    /// [`Operation::cost_bytes`] of a put that is not built yet.
+    #[doc(hidden)]
+    #[inline]
+    pub fn cost_bytes_of(key: &[u8], value: &[u8]) -> usize {
+        key.len() + value.len() + COMMAND_OVERHEAD_BYTES
     }
 }
 

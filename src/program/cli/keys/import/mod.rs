@@ -273,7 +273,8 @@ impl Import<'_> {
                 }
             }
             self.stop_if_interrupted()?;
-            if let Some(progress) = &mut progress {
+            // A report reads the clock, which takes as long as a put. So report only at the start of a list.
+            if let Some(progress) = progress.as_mut().filter(|_| self.group.writes.len() <= 1) {
                 progress.at(records.bytes_read(), size);
             }
         }

@@ -2,7 +2,7 @@
 //! `records`.
 
 use bytes::{Buf, Bytes};
-use raftkv_api::{Error, Request};
+use raftkv_api::{Error, check_key, check_value};
 use raftkv_wire::Quotes;
 
 use super::commands::{self, CR_ALONE, FORMS};
@@ -38,7 +38,8 @@ impl Rules {
     /// The write under its new key.
     fn apply(&self, write: KeyWrite) -> Result<KeyWrite, Error> {
         let write = KeyWrite { key: self.rename(write.key)?, ..write };
-        Request::Write(write.as_put()).check()?;
+        check_key(&write.key)?;
+        check_value(&write.value)?;
         Ok(write)
     }
 

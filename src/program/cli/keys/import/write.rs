@@ -6,6 +6,7 @@
 //! A put with a TTL would take a stored key off its lease. The key could then expire while its holder runs, and a lock would get
 //! a second holder. So such a key keeps its lease, whatever TTL the input states.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::slice;
 use std::time::Duration;
@@ -29,15 +30,10 @@ pub struct KeyWrite {
 }
 
 impl KeyWrite {
-    /// A plain put with the same limits.
-    pub fn as_put(&self) -> Operation {
-        Operation::Put { key: self.key.clone(), value: self.value.clone() }
-    }
-
     /// The size in a routine. A TTL adds two conditions in three parts, and each condition names the key as a range.
     pub fn cost_bytes(&self) -> usize {
         let conditions_bytes = 4 * (self.key.len() + COMMAND_OVERHEAD_BYTES);
-        self.as_put().cost_bytes() + self.ttl.map_or(0, |_| conditions_bytes)
+        Operation::cost_bytes_of(&self.key, &self.value) + self.ttl.map_or(0, |_| conditions_bytes)
     }
 
     fn put(&self, leased_keys: &BTreeSet<&Bytes>) -> Instruction {
@@ -54,12 +50,16 @@ impl ListedWrite for KeyWrite {
     fn send_list(client: &mut Client, writes: &[KeyWrite]) -> Result<Vec<Outcome>, Error> {
         let keys_with_ttl: Vec<&Bytes> =
             writes.iter().filter(|write| write.ttl.is_some()).map(|write| &write.key).collect();
+        // Sorted keys share their paths in each server's tree. The server's draft is a B-tree that searches each node from the front, so
+        // descending keys are found fastest. The sort is stable, so the last write of a key still wins.
+        let mut sorted = Vec::from_iter(writes);
+        sorted.sort_by_key(|write| Reverse(&write.key));
         let mut leased_keys = BTreeSet::new();
         loop {
             let expectation = |key: &&Bytes| if leased_keys.contains(key) { has_lease(key) } else { has_no_lease(key) };
             let result = client.run_in_session(Instruction::If {
                 conditions: keys_with_ttl.iter().map(expectation).collect(),
-                then: writes.iter().map(|write| write.put(&leased_keys)).collect(),
+                then: sorted.iter().map(|write| write.put(&leased_keys)).collect(),
                 otherwise: keys_with_ttl
                     .iter()
                     .map(|key| Instruction::when(vec![has_lease(key)], Vec::new()))
