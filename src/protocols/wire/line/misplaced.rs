@@ -17,6 +17,7 @@ use raftkv_base::parse_time;
 use super::commands::parse_line;
 use super::encoding::without_mark;
 use super::front::without_modifiers;
+use super::option_filter::may_have_option;
 
 /// All options of a line have fewer words together.
 const OPTION_WORDS_MAX: usize = 16;
@@ -33,6 +34,7 @@ type Replacement = Option<String>;
 
 /// The phrases of a line and of Redis's `SET`, and their replacements. [`take_argument`] explains the words in capitals.
 /// A replacement keeps the user's sign, number and time, because people copy it.
+/// A new first or second word also needs its letters in `option_filter`.
 const PHRASES: &[(&str, Option<&str>)] = &[
     ("if absent", Some("IF ABSENT")),
     ("if not exists|exist", Some("IF ABSENT")),
@@ -134,58 +136,32 @@ impl MisplacedOption {
     }
 }
 
-/// Lets the ordinary lines of an export pass. If this is false, [`check_options`] accepts the line that stores `value` under `key`.
-pub(super) fn may_store_option(key: &[u8], value: &[u8]) -> bool {
-    if !is_plain_word(key) {
+/// Lets the ordinary lines of an export pass. If this is false, [`check_options`] accepts the line that stores a value under `key`.
+/// `after_key` is the rest of that line: a space, and the written value.
+pub(super) fn may_store_option(key: &[u8], after_key: &[u8]) -> bool {
+    let value = &after_key[1..];
+    if !is_plain_word(key) || begins_phrase(key) {
         return true;
     }
     // An option needs a leading dash or a further word.
-    if is_plain_word(value) {
+    if is_plain_word(value) || !may_have_option(after_key) {
         return false;
     }
-    let begins_word = |at: usize| at == 0 || value[at - 1] == b' ';
+    // `after_key[at]` is the byte before `value[at]`.
+    let begins_word = |at: usize| after_key[at] == b' ';
     if !value.is_ascii() || memchr::memchr2_iter(b'-', b'#', value).any(begins_word) {
         return true;
     }
     // Without a comment, a phrase stands at one end of the value. Only an argument in quotes makes it longer.
-    let words = value.split(|byte| *byte == b' ').map(without_semicolons).filter(|word| !word.is_empty());
-    if begins_phrase(key) || words.clone().next().is_some_and(begins_phrase) {
-        return true;
-    }
-    let is_suspect =
-        |word: &[u8]| matches!(word, [.., b'"' | b'\'']) || word.split(|byte| *byte == b'=').any(begins_phrase);
-    may_end_in_phrase(key, value) && words.rev().take(TRAILING_WORDS_MAX).any(is_suspect)
-}
-
-/// Lets most JSON and most sentences pass. A phrase ends in a keyword, a number or a unit, unless it compares with a value.
-fn may_end_in_phrase(key: &[u8], value: &[u8]) -> bool {
-    let value = without_semicolons(value);
-    let may_compare = |at: usize| {
-        matches!(value[..at], [.., b'i' | b'I'])
-            && value[at + 1..].iter().find(|byte| !b" =;".contains(byte)).is_some_and(|next| b"eEvVbB".contains(next))
-    };
-    value.last().is_none_or(|last| last.is_ascii_alphanumeric() || matches!(last, b' ' | b'='))
-        || value.ends_with(key)
-        // This finds each `IFEQ`, `IF VALUE` and `IF BYTES`.
-        || memchr::memchr2_iter(b'f', b'F', value).any(may_compare)
+    let words = value.split(|byte| *byte == b' ').filter(|word| word.iter().any(|byte| *byte != b';'));
+    let is_suspect = |word: &[u8]| word.split(|byte| !byte.is_ascii_alphanumeric()).any(begins_phrase);
+    let may_end_quotation = |word: &[u8]| word.contains(&b'"') || word.contains(&b'\'');
+    words.clone().next().is_some_and(is_suspect)
+        || words.rev().take(TRAILING_WORDS_MAX).any(|word| is_suspect(word) || may_end_quotation(word))
 }
 
 fn is_plain_word(text: &[u8]) -> bool {
     is_graphic_ascii(text) && !text.starts_with(b"-")
-}
-
-fn without_semicolons(mut word: &[u8]) -> &[u8] {
-    while let [start @ .., b';'] = word {
-        word = start;
-    }
-    word
-}
-
-/// Lets the ordinary lines of a large script pass in one scan. Each option has a word that begins with a dash, or begins a phrase.
-fn may_have_option(text: &[u8]) -> bool {
-    let mut words = text.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'-');
-    words.any(|word| word.starts_with(b"-") || begins_phrase(word))
-        || (!text.is_ascii() && String::from_utf8_lossy(text).contains(&DASHES[1..]))
 }
 
 fn begins_phrase(word: &[u8]) -> bool {
@@ -276,14 +252,19 @@ fn take_phrase<'a>(words: &'a [&'a str]) -> Option<(Replacement, &'a [&'a str])>
     if !begins_phrase(words.first()?.as_bytes()) {
         return None;
     }
-    PHRASES.iter().find_map(|(phrase, replacement)| {
+    /// The parts of each phrase, and the alternatives of each part.
+    static PARTS: LazyLock<Vec<Vec<Vec<&str>>>> = LazyLock::new(|| {
+        let parts = |phrase: &'static str| phrase.split(' ').map(|part| part.split('|').collect()).collect();
+        PHRASES.iter().map(|(phrase, _)| parts(phrase)).collect()
+    });
+    PARTS.iter().zip(PHRASES).find_map(|(parts, (_, replacement))| {
         let (mut rest, mut arguments) = (words, String::new());
-        for part in phrase.split(' ') {
+        for part in parts {
             let first = rest.first()?;
-            let (length, shown) = if part.starts_with(char::is_uppercase) {
-                take_argument(part, rest)?
+            let (length, shown) = if part[0].starts_with(|letter: char| letter.is_ascii_uppercase()) {
+                take_argument(part[0], rest)?
             } else {
-                part.split('|').any(|keyword| first.eq_ignore_ascii_case(keyword)).then(|| (1, String::new()))?
+                part.iter().any(|keyword| first.eq_ignore_ascii_case(keyword)).then(|| (1, String::new()))?
             };
             arguments += &shown;
             rest = &rest[length..];
@@ -415,6 +396,27 @@ mod tests {
     }
 
     #[test]
+    fn the_filter_lets_no_phrase_pass_at_any_position() {
+        for (phrase, _) in PHRASES {
+            let mut parts = phrase.split(' ');
+            let (firsts, seconds) = (parts.next().unwrap(), parts.next().unwrap_or(""));
+            for (first, second) in firsts.split('|').flat_map(|first| seconds.split('|').map(move |it| (first, it))) {
+                for (key_bytes, gap) in (1..40).flat_map(|bytes| [" ", "=", "\t", "\u{a0}"].map(|gap| (bytes, gap))) {
+                    let line = format!("PUT {}{gap}{first}{gap}{second}", "k".repeat(key_bytes));
+                    assert!(
+                        may_have_option(line.as_bytes()) && may_have_option(line.to_uppercase().as_bytes()),
+                        "{line}"
+                    );
+                }
+            }
+        }
+        for dash in DASHES {
+            assert!(may_have_option(format!("PUT k v {dash}ttl").as_bytes()), "{dash}");
+        }
+        assert!(!may_have_option(b"PUT k a well-kept text - if it is little, let it pass"));
+    }
+
+    #[test]
     fn a_written_put_has_no_option_whichever_words_it_stores() {
         let words =
             ["k", "nx", "ttl", "30s", "ttl=30s", "--ttl", "-n", "\u{2013}ttl", "\"a\"--ttl", "a nx", "a\t--ttl", ""];
@@ -444,6 +446,11 @@ mod tests {
             "if=value ?",
             "if; value ?",
             "px 5 k/",
+            "if not EXIST",
+            "KeepTTL",
+            "if absent",
+            "ex 5 min",
+            "ttl 5 s=",
         ];
         let fillers = ["", "k", "get", "; ; ; ; ; ;", "# a b c d e f g", "a b c d e f g", "a  b", "{\"a\": \"b\"}"];
         let mut quoted = 0;

@@ -18,6 +18,7 @@
 //! | `encoding.rs` | byte-order marks, UTF-16 and line ends, as editors save them |
 //! | `foreign.rs` | commands of other stores that people type out of habit |
 //! | `misplaced.rs` | finds an option that a line would store as its key or in its value |
+//! | `option_filter.rs` | lets ordinary lines skip that search |
 //! | `ordered_values.rs` | finds a comparison of bytes that reads like one of numbers |
 //! | `other_protocols.rs` | notices a line of another protocol, or an open quote; both end the input |
 //! | `simple` | finds the simple requests |
@@ -31,6 +32,7 @@ mod front;
 mod history;
 mod leases;
 mod misplaced;
+mod option_filter;
 mod ordered_values;
 mod other_protocols;
 mod ranges;

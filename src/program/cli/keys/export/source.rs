@@ -266,8 +266,13 @@ impl<'a, S: KeySink> KeyReader<'a, S> {
         Ok(())
     }
 
+    /// On some processors, `memcmp` is very slow for an empty slice, whose address is not mapped.
+    fn is_exported(&self, key: &[u8]) -> bool {
+        self.prefix.is_empty() || key.starts_with(self.prefix)
+    }
+
     fn add_pair(&mut self, key: &[u8], value: &[u8]) {
-        if !key.starts_with(self.prefix) {
+        if !self.is_exported(key) {
             return;
         }
         match &mut self.spool {
@@ -277,7 +282,7 @@ impl<'a, S: KeySink> KeyReader<'a, S> {
     }
 
     fn add_expiry(&mut self, key: &[u8], expiry: KeyExpiry) {
-        if key.starts_with(self.prefix) {
+        if self.is_exported(key) {
             self.lifetimes.keys.insert(key.to_vec(), expiry);
         }
     }

@@ -127,15 +127,15 @@ pub fn looks_like_http(line: &[u8]) -> bool {
 /// look like HTTP, or like a line with a misplaced option. The key gets them too if that is not enough.
 pub fn write_put(key: &[u8], value: &[u8], out: &mut BytesMut) {
     let line = out.len();
-    let may_have_option = may_store_option(key, value);
-    let is_misread =
-        |out: &BytesMut| looks_like_http(&out[line..]) || (may_have_option && check_options(&out[line..]).is_err());
     out.put_slice(b"PUT ");
     let before_key = out.len();
     write_key(key, out);
     out.put_u8(b' ');
     let after_key = out.len();
     write_value(value, out);
+    let is_suspect = may_store_option(key, &out[after_key - 1..]);
+    let is_misread =
+        |out: &BytesMut| looks_like_http(&out[line..]) || (is_suspect && check_options(&out[line..]).is_err());
     if is_misread(out) {
         out.truncate(after_key);
         write_quoted(value, Purpose::Prose, out);
