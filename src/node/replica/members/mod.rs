@@ -37,7 +37,7 @@ use std::time::Duration;
 use raftkv_api::ChangeRefusal::{self, Changing, Lagging, LeaderNotReady, TooManyLearners};
 use raftkv_api::{ErrorCode, MemberChange, QuorumFacts, RefusedChange, Reply, Status};
 use raftkv_base::guard::{Guard, mutant};
-use raftkv_base::limits::LEVEL_FLOOR;
+use raftkv_base::limits::{MEMBER_CHANGES_LEVEL, PROFILES_LEVEL};
 use raftkv_base::{ClusterId, InstanceId, LogIndex, Member, MemberProfile, Members, Moment, NodeId, Role, Term};
 use raftkv_health::Problem;
 use raftkv_interthread::events::KnownMembers;
@@ -232,7 +232,8 @@ impl MembershipManager {
         mut wanted: Members,
         effects: &mut Effects,
     ) -> Result<Proposed, ProposeRefused> {
-        reach_level(LEVEL_FLOOR, turn, effects)?;
+        // On a full disk the floor waits, and a change must not. Only profiles need a new identity file themselves.
+        reach_level(if wanted.profiles.is_empty() { MEMBER_CHANGES_LEVEL } else { PROFILES_LEVEL }, turn, effects)?;
         note_moves(&turn.cluster.raft().view().members, turn.cluster.raft().members_index(), &mut wanted);
         if self.retires_ids {
             retire_removed(&turn.cluster.raft().view().members, &mut wanted);
@@ -345,7 +346,7 @@ pub fn on_removed(turn: &mut TurnContext, at: LogIndex, replaced_by: Option<Inst
 }
 
 fn without_reason(refusal: Reply) -> RefusedChange {
-    RefusedChange { error: refusal.result.expect_err("a refusal has an error"), reason: None }
+    RefusedChange::from_plain_error(refusal.result.expect_err("a refusal has an error"))
 }
 
 fn busy(reason: ChangeRefusal, why: &str) -> RefusedChange {

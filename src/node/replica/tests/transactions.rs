@@ -71,7 +71,7 @@ fn a_full_disk_below_the_floor_refuses_writes_and_serves_reads() {
 
 /// The raise would need a new identity file, and all later entries would wait for that file.
 #[test]
-fn old_data_on_a_nearly_full_disk_take_deletes_and_reach_the_floor_afterwards() {
+fn old_data_on_a_nearly_full_disk_take_deletes_and_changes_of_members_and_reach_the_floor_afterwards() {
     let mut rig = Rig::start(0);
     let level = entry(2, 1, EntryKind::Level, limits::ROUTINES_LEVEL.to_be_bytes().to_vec().into());
     rig.append(2, 1, (1, 1), vec![level], 2);
@@ -83,6 +83,10 @@ fn old_data_on_a_nearly_full_disk_take_deletes_and_reach_the_floor_afterwards() 
     }
     let clear = raftkv_api::Instruction::Clear(KeyRange::default());
     assert_eq!(code(replies(&rig.ask(clear.into()))[0].1), Some(ErrorCode::NoSpace));
+    let change = raftkv_api::MemberChange::Remove { id: crate::testing::node(5) };
+    let removal = rig.ask(Request::ChangeMembers { change, force: true });
+    let appended = removal.raft.persists.iter().flat_map(|persist| &persist.entries);
+    assert_eq!(Vec::from_iter(appended.map(|entry| entry.kind)), [EntryKind::Members]);
     assert_eq!(rig.replica.level(), limits::ROUTINES_LEVEL);
 
     rig.on_disk(DiskEvent::Space(Space::Plenty));
