@@ -8,6 +8,7 @@ use parking_lot::MutexGuard;
 
 use super::faults::{DiskFailure, DiskFault};
 use super::file::MemoryFile;
+use super::pages::PAGE_BYTES;
 use super::{DiskOperation, DiskState, Shared};
 use crate::disk::{Disk, DiskFile, SYNC, SYNC_DIR, check_blocks, file_error};
 
@@ -158,7 +159,9 @@ impl AttachedFile {
             state.faults.count(DiskFault::RefusedGrowth, &self.name, 1);
         } else if growth == 0 && state.copies_on_write && bytes.len() as u64 > state.free_bytes() {
             state.faults.count(DiskFault::RefusedOverwrite, &self.name, 1);
-            let written = state.faults.below(bytes.len());
+            // A file system allocates whole pages, so the write ends between two of them.
+            let end = (offset + state.faults.below(bytes.len())) / PAGE_BYTES * PAGE_BYTES;
+            let written = end.saturating_sub(offset);
             state.files[self.file].write_partially(offset, &bytes[..written]);
         } else {
             return Ok(());

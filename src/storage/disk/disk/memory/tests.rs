@@ -108,15 +108,19 @@ fn an_interrupted_write_leaves_a_prefix_only_on_a_seeded_disk() {
 
 #[test]
 fn a_full_disk_refuses_overwrites_only_with_copy_on_write() {
-    let (disk, file) = disk_with(1, &[1; PAGE_BYTES]);
+    const FILE_BYTES: usize = 32 * PAGE_BYTES;
+    let (disk, file) = disk_with(1, &[1; FILE_BYTES]);
     disk.set_capacity(disk.used_bytes());
-    assert!(is_full(&file.write_at(1, &[2; PAGE_BYTES]).unwrap_err()));
+    assert!(is_full(&file.write_at(1, &[2; FILE_BYTES]).unwrap_err()));
     disk.set_copies_on_write(true);
-    assert!(is_full(&file.write_at(0, &[2; PAGE_BYTES]).unwrap_err()));
+    assert!(is_full(&file.write_at(0, &[2; FILE_BYTES]).unwrap_err()));
+    let mut content = vec![0; FILE_BYTES];
+    file.read_at(0, &mut content).unwrap();
+    assert_eq!(content.partition_point(|byte| *byte == 2) % PAGE_BYTES, 0, "the write ends between two pages");
     assert!(!disk.unsynced(NAME).is_empty());
     assert_eq!(disk.awaiting_sync(|_| true), None);
     disk.set_copies_on_write(false);
-    file.write_at(0, &[2; PAGE_BYTES]).unwrap();
+    file.write_at(0, &[2; FILE_BYTES]).unwrap();
     assert_eq!(disk.awaiting_sync(|_| true).as_deref(), Some(NAME));
 }
 
