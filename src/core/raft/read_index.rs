@@ -14,10 +14,8 @@
 //! If this node becomes the leader while reads wait, it confirms them like its own reads.
 //!
 //! A request covers all reads that waited when it left. Later reads need a later request, because the leader may have
-//! answered the earlier one before they arrived. The answer to a request also confirms all earlier requests.
-//!
-//! Several requests may be in progress, but only towards a leader that has announced that it *pipelines reads*. An older leader
-//! forgets a request when the next one arrives, so steady reads would never get an answer.
+//! answered the earlier one before they arrived. Several requests may be in progress, and the answer to one also confirms all
+//! earlier ones.
 //!
 //! An answer counts only if three things match the request:
 //! - Its token. After each start, tokens begin at a random number. So an answer from before a restart matches no later
@@ -37,7 +35,7 @@
 //! A *commit index update* is an answer without a request, and has only this last effect. The leader sends it before the results
 //! of forwarded writes, so that the follower can apply them before it acknowledges them.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{LogIndex, Moment, NodeId, Term};
@@ -62,8 +60,6 @@ pub(super) struct ReadIndexRequests {
     waiting: Vec<ReadId>,
     /// The index in the last answer, and the answer's term.
     named: (Term, LogIndex),
-    /// The peers that have announced that they pipeline reads.
-    pipelining_peers: BTreeSet<NodeId>,
 }
 
 struct ReadIndexRequest {
@@ -82,7 +78,6 @@ impl ReadIndexRequests {
             asked: VecDeque::new(),
             waiting: Vec::new(),
             named: (Term::ZERO, LogIndex::ZERO),
-            pipelining_peers: BTreeSet::new(),
         }
     }
 
@@ -102,9 +97,7 @@ impl ReadIndexRequests {
 
     /// Whether reads wait although a further request may leave.
     pub fn needs_request(&self) -> bool {
-        let has_capacity =
-            |(_, leader)| self.asked.len() < READ_INDEX_REQUESTS_MAX && self.pipelining_peers.contains(&leader);
-        !self.waiting.is_empty() && self.asks().is_none_or(has_capacity)
+        !self.waiting.is_empty() && self.asked.len() < READ_INDEX_REQUESTS_MAX
     }
 
     fn newest_token(&self) -> u64 {
@@ -129,15 +122,6 @@ impl Raft {
     /// Whether a read waits for the leader's answer.
     pub fn has_read_index_request(&self) -> bool {
         !self.read_index_requests.is_idle()
-    }
-
-    /// Takes a peer's announcement. It holds from the next step on.
-    pub fn note_replies_to_each_read_index(&mut self, peer: NodeId, answers_each: bool) {
-        if answers_each {
-            self.read_index_requests.pipelining_peers.insert(peer);
-        } else {
-            self.read_index_requests.pipelining_peers.remove(&peer);
-        }
     }
 
     /// A read that this node must answer even if it does not lead.

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use raftkv_api::incident::PeerNote;
 use raftkv_api::{Error, ErrorCode, Outcome, ScrubStatus};
 use raftkv_auth::logins::JobResult;
-use raftkv_base::limits::PIPELINES_LEVEL;
 use raftkv_base::{EntryId, NodeId, SpaceShortage};
 use raftkv_interthread::events::{FromNet, ToNet};
 use raftkv_interthread::script_jobs::ScriptResult;
@@ -62,7 +61,6 @@ impl Replica {
                 self.turn.cluster.on_link_down(self.turn.now, peer, why, effects);
             }
             FromNet::LinkUp { peer, level, hold, data_bytes_max, instance, is_new } => {
-                self.turn.cluster.raft_mut().note_replies_to_each_read_index(peer, level >= PIPELINES_LEVEL);
                 self.turn.cluster.levels_mut().on_announced(peer, level);
                 self.turn.cluster.levels_mut().set_hold(peer, hold);
                 self.expiry.on_link_up(&self.turn);

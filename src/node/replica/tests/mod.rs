@@ -274,11 +274,11 @@ fn a_follower_answers_a_read_once_it_has_applied_the_read_index() {
 }
 
 #[test]
-fn reads_of_one_turn_share_a_read_index_request_and_later_reads_wait_for_the_next_one() {
+fn reads_beyond_the_open_read_index_requests_share_the_next_one() {
     let mut rig = following();
     let first = read_index_token(&read_here(&mut rig, 1)).unwrap();
-    assert_eq!(read_index_token(&read_here(&mut rig, 2)), None, "one ReadIndex request at a time");
-    assert_eq!(read_index_token(&read_here(&mut rig, 3)), None);
+    let unasked = (2..100).find(|sequence| read_index_token(&read_here(&mut rig, *sequence)).is_none()).unwrap();
+    assert_eq!(read_index_token(&read_here(&mut rig, unasked + 1)), None);
     let told = rig.receive(2, 2, Body::ReadIndexReply { token: first, index: LogIndex(2) });
     assert_eq!(replies(&told).iter().map(|(sequence, _)| *sequence).collect::<Vec<_>>(), [1]);
     let second = read_index_token(&told).expect("two reads wait");
@@ -286,7 +286,10 @@ fn reads_of_one_turn_share_a_read_index_request_and_later_reads_wait_for_the_nex
     let again = rig.receive(2, 2, Body::ReadIndexReply { token: first, index: LogIndex(2) });
     assert!(replies(&again).is_empty(), "it says the same again");
     let told = rig.receive(2, 2, Body::ReadIndexReply { token: second, index: LogIndex(2) });
-    assert_eq!(replies(&told).iter().map(|(sequence, _)| *sequence).collect::<Vec<_>>(), [2, 3]);
+    assert_eq!(
+        replies(&told).iter().map(|(sequence, _)| *sequence).collect::<Vec<_>>(),
+        Vec::from_iter(2..=unasked + 1)
+    );
 }
 
 #[test]

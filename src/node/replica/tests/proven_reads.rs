@@ -113,18 +113,9 @@ fn a_leader_remembers_a_bounded_number_of_requests_of_each_follower() {
     assert_eq!(replied(&echo(&mut rig, 3, last_round)), Vec::from_iter(68..100));
 }
 
-fn following_a_leader_that_pipelines_reads() -> Rig {
-    let mut rig = following();
-    let mut announcement = link_up(2);
-    let FromNet::LinkUp { level, .. } = &mut announcement else { panic!("it is a link") };
-    *level = raftkv_base::limits::PIPELINES_LEVEL;
-    rig.on_net(announcement);
-    rig
-}
-
 #[test]
 fn each_read_asks_at_once_and_a_reply_confirms_only_the_reads_before_its_request() {
-    let mut rig = following_a_leader_that_pipelines_reads();
+    let mut rig = following();
     let tokens = [1, 2, 3].map(|sequence| read_index_token(&read_here(&mut rig, sequence)).expect("it asks node 2"));
     let mut confirmed_by = |token| {
         let told = rig.receive(2, 2, Body::ReadIndexReply { token, index: LogIndex(2) });
@@ -138,7 +129,7 @@ fn each_read_asks_at_once_and_a_reply_confirms_only_the_reads_before_its_request
 
 #[test]
 fn a_follower_that_has_lost_its_leader_uses_no_token_twice_in_that_term() {
-    let mut rig = following_a_leader_that_pipelines_reads();
+    let mut rig = following();
     let tokens = [1, 2, 3].map(|sequence| read_index_token(&read_here(&mut rig, sequence)).expect("it asks node 2"));
     for _ in 0..20 {
         rig.now = rig.now + Duration::from_millis(25);

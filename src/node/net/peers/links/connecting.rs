@@ -293,7 +293,7 @@ impl Links {
             io.deliver(FromNet::Removed { at: reply.removed_at, replaced_by: reply.replaced_by });
         }
         let reason = handshake::reason(reply).unwrap_or_default();
-        match (reply.is_duplicate_id == Some(true)).then(|| sentences::two_processes(&reason)) {
+        match duplicate_fact(reply, &reason) {
             None => self.lose_link(io, peer, CloseReason::HelloRefused, &why),
             Some(fact) => {
                 self.warn_of_duplicate(io, peer, &reason);
@@ -309,7 +309,7 @@ impl Links {
         let Some(reason) = handshake::reason(reply) else {
             return self.lose_link(io, peer, CloseReason::BadFrame, UNEXPECTED);
         };
-        let fact = (reply.is_duplicate_id == Some(true)).then(|| sentences::two_processes(&reason));
+        let fact = duplicate_fact(reply, &reason);
         // If the link was up for long, the operator may be moving the node. The new process has then started, and this
         // process is about to end. Such a move needs no warning.
         let was_steady = self.links.get(&peer).and_then(Link::up).is_some_and(|up| up.is_steady(now));
@@ -367,4 +367,9 @@ impl Links {
         }
         self.relay_addresses(io);
     }
+}
+
+/// The fact for the status, if the peer has refused or ended the link because two processes use this node's id.
+fn duplicate_fact<'a>(reply: &HelloReply, reason: &'a str) -> Option<&'a str> {
+    (reply.is_duplicate_id == Some(true)).then(|| sentences::two_processes(reason))
 }
