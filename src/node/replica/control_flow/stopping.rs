@@ -6,6 +6,7 @@ use raftkv_base::Moment;
 use crate::control_flow::Replica;
 use crate::effects::Effects;
 use crate::members::transfer::any_successor;
+use crate::reply;
 use crate::watches::signal_watch_engines;
 
 impl Replica {
@@ -22,6 +23,9 @@ impl Replica {
     pub fn give_up(&mut self, effects: &mut Effects) {
         self.turn.state.shared().served.publish(None);
         self.turn.state.shared().status.publish_stopping();
+        for (recipient, _) in self.proposer.take_stale(None) {
+            effects.reply(recipient, reply::shutting_down(self.turn.cluster.id(), self.turn.cluster.leader()));
+        }
         self.expire_requests(Moment(u64::MAX), &format!("node {} is stopping", self.turn.cluster.id()), effects);
         self.forwarder.give_up_held(&self.turn.cluster, effects);
         self.transfers.give_up(effects);

@@ -78,6 +78,18 @@ fn a_leader_that_hands_over_appends_its_waiting_writes_first() {
 }
 
 #[test]
+fn a_leader_that_gives_up_refuses_its_waiting_writes() {
+    let mut rig = collecting_leader();
+    let stopped = rig.turn(|replica, effects| replica.give_up(effects));
+    let codes = stopped.net.iter().filter_map(|event| match event {
+        ToNet::Reply { origin, reply, .. } => Some((origin.sequence, reply.result.as_ref().err()?.code)),
+        _ => None,
+    });
+    assert_eq!(Vec::from_iter(codes), [(3, ErrorCode::ShuttingDown), (2, ErrorCode::OutcomeUnknown)]);
+    assert!(!appends(&stopped));
+}
+
+#[test]
 fn a_deposed_leader_forwards_its_waiting_writes() {
     let mut rig = collecting_leader();
     rig.append(3, 3, (2, 2), Vec::new(), 2);
