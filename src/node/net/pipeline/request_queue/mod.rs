@@ -140,6 +140,8 @@ pub struct RequestQueue {
     requests_max: usize,
     /// The limit on the connection's open requests under the present load.
     depth_max: usize,
+    /// The sequence number of the open login. Published messages may get slots behind the login.
+    login_sequence: Option<u64>,
     pub user: ConnectionUser,
     /// The sequence number of the oldest slot.
     first_sequence: u64,
@@ -175,6 +177,7 @@ impl RequestQueue {
         RequestQueue {
             requests_max: limits.connection_requests_max,
             depth_max: limits.connection_requests_max,
+            login_sequence: None,
             user: ConnectionUser::default(),
             limits,
             slots: VecDeque::new(),
@@ -354,6 +357,7 @@ impl RequestQueue {
             self.held_bytes += request.describe().memory_bytes();
             if let Request::Login(_) = request {
                 self.requests_max = 0;
+                self.login_sequence = Some(self.first_sequence + self.slots.len() as u64);
             }
             return self.push(RequestState::Waiting { request, if_not_leading }, length, u16::from(!is_exempt));
         }

@@ -149,9 +149,8 @@ impl RequestQueue {
                     if slot.has_parts_in_flight {
                         self.in_flight.end_read();
                     }
-                    // `requests_max == 0` means that a login is open. No request is decoded behind a login, so the last
-                    // remaining request is the login.
-                    if self.requests_max == 0 && self.requests == 1 {
+                    if self.login_sequence == Some(self.first_sequence) {
+                        self.login_sequence = None;
                         self.requests_max = self.depth_max;
                         self.user.on_login(&reply.result);
                     }

@@ -662,3 +662,14 @@ fn a_client_of_redis_learns_of_an_unknown_outcome_at_a_stop() {
     talk.reply(0, Reply::refused(raftkv_api::ErrorCode::OutcomeUnknown, "", None));
     assert!(talk.hears().starts_with("-ERR outcome_unknown"));
 }
+
+#[test]
+fn a_published_message_behind_a_login_does_not_keep_the_login_open() {
+    let mut talk = talk();
+    talk.says("*3\r\n$4\r\nAUTH\r\n$3\r\nann\r\n$6\r\nsecret\r\n");
+    assert!(matches!(talk.pending[..], [PendingRequest { request: Request::Login(_), .. }]), "{:?}", talk.asks());
+    talk.pipeline.requests.push_encoded("message\r\n".into());
+    talk.reply(0, Reply { result: Ok(Outcome::LoggedIn(Default::default())), leader: None });
+    assert!(talk.hears().ends_with("message\r\n"));
+    assert_eq!(talk.says("*1\r\n$4\r\nPING\r\n").hears(), "+PONG\r\n");
+}
