@@ -189,13 +189,18 @@ impl OrderedClient {
         }
     }
 
-    /// Decides whether a batch must wait in a read round, and if so, counts the batch. `first` is the batch's first
-    /// request. A traced read begins no round, because its trace must show its path through consensus.
-    pub(super) fn try_hold(&mut self, first: &PendingRequest, shared: &SharedState) -> bool {
+    /// Decides whether a batch must wait in a read round, and if so, counts the batch. A traced read begins no round,
+    /// because its trace must show its path through consensus.
+    pub(super) fn try_hold(&mut self, batch: &[PendingRequest], shared: &SharedState) -> bool {
         match &mut self.read_order {
             ReadOrder::InRounds(batches) | ReadOrder::ViaConsensus(batches) => *batches += 1,
             ReadOrder::Direct => {
+                let first = &batch[0];
+                // The next part of a listing may be read locally while consensus has later reads. The reads that join its
+                // round would overtake those reads.
+                let has_all_reads = self.pipeline.requests.reads_in_flight() == batch.len();
                 let may_begin = self.trace.is_none()
+                    && has_all_reads
                     && first.may_read_locally
                     && may_join_round(first)
                     && shared.served.may_read_unseen(self.pipeline.caller(), &first.request);

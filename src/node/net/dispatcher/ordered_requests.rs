@@ -149,10 +149,10 @@ impl Dispatcher {
         pending: &mut Vec<PendingRequest>,
         clock: &dyn Fn() -> Moment,
     ) {
-        if let Some(first) = pending.first() {
+        if !pending.is_empty() {
             #[cfg(feature = "mutants")]
             crate::inspection::report(crate::inspection::LoopStep::Submitted(self.loop_id, client.id(), pending));
-            if self.uses_read_rounds && client.try_hold(first, &self.shared) {
+            if self.uses_read_rounds && client.try_hold(pending, &self.shared) {
                 self.rounds.add(HeldReads::Ordered(client.id(), pending.split_off(0)));
             } else {
                 self.send(client, pending, clock);

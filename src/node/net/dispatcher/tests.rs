@@ -218,6 +218,33 @@ fn both_kinds_of_connections_share_one_confirmation_and_one_limit() {
 }
 
 #[test]
+fn the_next_page_of_a_listing_begins_no_round_while_consensus_has_a_later_read() {
+    let (mut dispatcher, shared) = dispatcher(100);
+    shared.served.publish_integrity(true);
+    dispatcher.join_group(BudgetShare::new(100, 1));
+    let limits = Arc::new(crate::NetLimits { page_keys: 1, ..Default::default() });
+    let pipeline = RequestPipeline::new(NodeId::new(1).unwrap(), limits, resp_host(Default::default(), || 0), 0);
+    let client = OrderedClient::new(LoopId::FIRST, connection(0), Remote::LOCAL.address, pipeline);
+    let mut connections = Connections { ordered: Some(client), replies: Vec::new() };
+    let send = |dispatcher: &mut Dispatcher, connections: &mut Connections, input: &[u8]| {
+        let (client, mut pending) = (connections.ordered.as_mut().unwrap(), Vec::new());
+        client.pipeline.on_bytes(input);
+        decode(dispatcher, client, &mut pending).unwrap();
+        dispatcher.submit(client, &mut pending, &|| Moment(100));
+        requests(dispatcher)
+    };
+    let [(round, _)] = send(&mut dispatcher, &mut connections, b"ANY LIST\nANY GET a\n")[..] else {
+        panic!("both reads join a round")
+    };
+    dispatcher.on_reply(&round, Reply::refused(ErrorCode::NotLeader, "declined", None), &mut connections);
+    let [(listing, _), _] = requests(&mut dispatcher)[..] else { panic!("both reads go to consensus") };
+    let page = Outcome::Keys { revision: Revision(1), keys: vec!["a".into()], more: true };
+    dispatcher.on_reply(&listing, Reply { result: Ok(page), leader: None }, &mut connections);
+    let sent = send(&mut dispatcher, &mut connections, b"ANY GET b\n");
+    assert!(matches!(sent[..], [(_, Request::List { .. }), (_, Request::Get { .. })]), "{sent:?}");
+}
+
+#[test]
 fn a_closed_connection_gives_back_each_request_once() {
     let (mut dispatcher, _) = dispatcher(100);
     let mut client = ordered(&mut dispatcher, b"GET k\nPUT k 1\nPUT k 2\n");

@@ -215,6 +215,11 @@ impl RequestQueue {
         self.bytes.writing_bytes
     }
 
+    /// The dispatched reads without a complete reply.
+    pub(crate) fn reads_in_flight(&self) -> usize {
+        self.in_flight.reads()
+    }
+
     /// The size of the last reply to a read.
     pub(crate) fn last_reply_bytes(&self) -> usize {
         self.last_reply_bytes
