@@ -31,6 +31,8 @@ mod round_robin;
 mod stalls;
 mod streams;
 mod table;
+#[cfg(test)]
+mod tests;
 mod uploads;
 mod windows;
 
@@ -331,7 +333,8 @@ impl MultiplexedProtocol for Http2Connection {
         if !self.pausing.is_empty() {
             self.pauses_until.get_or_insert(now + PAUSE);
         }
-        if !self.streams.is_empty() || self.windows.needs_sweep() {
+        // `send` may have closed the last upload. Only a further step returns its reservation to the node.
+        if !self.streams.is_empty() || self.windows.needs_sweep() || self.admitted_bytes > 0 {
             self.sweep_at.get_or_insert(now + SWEEP_INTERVAL);
         }
     }
