@@ -28,14 +28,14 @@ impl Replica {
         self.pacer = BatchPacer::default();
         self.round_pacer = RoundPacer::default();
         self.keep_alives.follow_role(&self.turn.cluster);
-        let before = self.forwarder.replace_leader(&self.turn);
+        self.forwarder.replace_leader(&self.turn);
         let view = self.turn.cluster.raft().view();
         if !self.turn.cluster.raft().is_handing_over() {
             // The hand-over has ended. This node now accepts the forwarded requests that it has held, or refuses them for good.
             self.route_held_forwards(effects);
         }
-        if before == Some(self.turn.cluster.id()) && view.role != Role::Leader {
-            // This node has led until now. The new leader could answer a client's later read before this node answers
+        if view.role != Role::Leader {
+            // This node may have led until now. The new leader could answer a client's later read before this node answers
             // the earlier one, with an older state. So the earlier reads go to the new leader too.
             for (recipient, request) in self.reads.take_leader_reads() {
                 self.forwarder.hold_or_return(&self.turn, recipient, request, effects);

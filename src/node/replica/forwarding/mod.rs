@@ -193,11 +193,10 @@ impl Forwarder {
         self.served_by != cluster.raft().term_and_leader()
     }
 
-    /// Notes the current leader, and returns the previous leader.
-    pub fn replace_leader(&mut self, TurnContext { cluster, state, .. }: &TurnContext) -> Option<NodeId> {
+    pub fn replace_leader(&mut self, TurnContext { cluster, state, .. }: &TurnContext) {
         let (term, leader) = cluster.raft().term_and_leader();
         self.may_lack_prefix = leader == Some(cluster.id()) && !state.has_applied_own_entry(cluster);
-        std::mem::replace(&mut self.served_by, (term, leader)).1
+        self.served_by = (term, leader);
     }
 
     /// Whether the request must wait until this new leader knows the prefix for Redis.

@@ -82,3 +82,18 @@ fn one_client_causes_a_gap_only_if_it_leaves_none_between_its_long_entries() {
         assert_eq!(run_until_readable(&mut rig, READ_GAP_INTERVAL), waiting_entries, "{pause:?}");
     }
 }
+
+/// Otherwise the successor could answer the client's later read first, from an older state.
+#[test]
+fn a_confirmed_read_behind_long_entries_goes_to_the_successor_after_a_hand_over() {
+    let mut rig = leader_with_comparisons(8);
+    let round = opened_round(&rig.ask(get())).expect("the read needs a confirmation");
+    echo(&mut rig, 2, round);
+    echo(&mut rig, 3, round);
+    rig.ask(Request::Transfer { to: Some(crate::testing::node(3)) });
+    assert!(!rig.replica.has_leader(), "the hand-over has begun");
+    let last = rig.replica.view().last;
+    let led = rig.append(3, 3, (last.0, 2), Vec::new(), last.0);
+    assert!(rig.replica.applied() < last, "the read must still wait for its index");
+    assert!(led.net.iter().any(|event| matches!(event, ToNet::Forward { request, .. } if *request == get())));
+}
