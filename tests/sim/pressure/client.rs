@@ -119,25 +119,21 @@ impl PressureClient {
 
     pub fn run(&mut self, now: Time) {
         if self.failure.is_none() && now >= self.call_at {
-            self.begin_calls(now);
+            self.begin_call(now);
             self.begin_small_call(now);
             self.failure = self.write().and_then(|()| self.read(now)).err();
         }
     }
 
-    fn next_call(&self) -> Option<Call> {
+    fn begin_call(&mut self, now: Time) {
         let Group { calls, calls_max, behavior, .. } = self.group;
         let is_due = match behavior {
             Behavior::Pipelines => self.conversation.output.is_empty(),
             Behavior::Parallel => true,
             _ => self.answered_calls == self.begun_calls,
         };
-        (is_due && self.begun_calls < calls_max).then(|| calls[self.begun_calls % calls.len()])
-    }
-
-    fn begin_calls(&mut self, now: Time) {
-        if let Some(call) = self.next_call() {
-            self.conversation.send(call);
+        if is_due && self.begun_calls < calls_max {
+            self.conversation.send(calls[self.begun_calls % calls.len()]);
             self.begun_calls += 1;
             self.call_at = now;
         }

@@ -6,8 +6,6 @@ use raftkv_etcd::messages::etcdserverpb::{PutRequest, RangeRequest};
 use crate::agents::etcd::{Http2Client, Received};
 use crate::prelude::*;
 
-const RANGE: &str = "/etcdserverpb.KV/Range";
-
 listed_enum! {
     pub enum Protocol {
         Redis,
@@ -41,8 +39,8 @@ impl ValueSize {
         if self == ValueSize::Large { 1_000_000 } else { 100_000 }
     }
 
-    pub fn value(self) -> Bytes {
-        vec![b'v'; self.bytes()].into()
+    pub fn value(self) -> String {
+        "v".repeat(self.bytes())
     }
 }
 
@@ -84,61 +82,48 @@ impl Conversation {
     pub fn send_small_call(&mut self) {
         self.calls += 1;
         self.small_call = Some(2 * self.calls - 1);
-        self.send_unary(RANGE, &RangeRequest { key: "absent".into(), ..RangeRequest::default() }.encode_to_vec());
+        self.send_range("absent");
     }
 
     pub fn send(&mut self, call: Call) {
         self.calls += 1;
-        let (head, value, tail) = match (self.protocol, call) {
+        let bulk = |word: &str| format!("${}\r\n{word}\r\n", word.len());
+        let text = match (self.protocol, call) {
             (Protocol::Frames, _) => return self.send_frame(call),
-            (Protocol::Grpc, _) => return self.send_grpc(call),
-            (Protocol::Lines, Call::Put(size)) => ("PUT k ".to_string(), size.value(), "\n"),
-            (Protocol::Lines, Call::Get(size)) => (format!("GET {}\n", size.key()), Bytes::new(), ""),
-            (Protocol::Redis, Call::Put(size)) => {
-                (format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${}\r\n", size.bytes()), size.value(), "\r\n")
+            (Protocol::Grpc, Call::Put(size)) => {
+                let put = PutRequest { key: "k".into(), value: size.value().into(), ..PutRequest::default() };
+                return self.send_unary("/etcdserverpb.KV/Put", put);
             }
-            (Protocol::Redis, Call::Get(size)) => {
-                (format!("*2\r\n$3\r\nGET\r\n${}\r\n", size.key().len()), size.key().into(), "\r\n")
-            }
+            (Protocol::Grpc, Call::Get(size)) => return self.send_range(size.key()),
+            (Protocol::Lines, Call::Put(size)) => format!("PUT k {}\n", size.value()),
+            (Protocol::Lines, Call::Get(size)) => format!("GET {}\n", size.key()),
+            (Protocol::Redis, Call::Put(size)) => format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n{}", bulk(&size.value())),
+            (Protocol::Redis, Call::Get(size)) => format!("*2\r\n$3\r\nGET\r\n{}", bulk(size.key())),
             (Protocol::Http, Call::Put(size)) => {
-                let head = format!("PUT /v1/kv/k HTTP/1.1\r\nX-Raftkv: 1\r\nContent-Length: {}\r\n\r\n", size.bytes());
-                (head, size.value(), "")
+                let (bytes, value) = (size.bytes(), size.value());
+                format!("PUT /v1/kv/k HTTP/1.1\r\nX-Raftkv: 1\r\nContent-Length: {bytes}\r\n\r\n{value}")
             }
-            (Protocol::Http, Call::Get(size)) => {
-                (format!("GET /v1/kv/{} HTTP/1.1\r\n\r\n", size.key()), Bytes::new(), "")
-            }
+            (Protocol::Http, Call::Get(size)) => format!("GET /v1/kv/{} HTTP/1.1\r\n\r\n", size.key()),
         };
-        for part in [head.as_bytes(), &value, tail.as_bytes()] {
-            self.output.extend_from_slice(part);
-        }
+        self.output.extend_from_slice(text.as_bytes());
     }
 
     fn send_frame(&mut self, call: Call) {
         let request = match call {
-            Call::Put(size) => Request::Write(Operation::Put { key: "k".into(), value: size.value() }),
+            Call::Put(size) => Request::Write(Operation::Put { key: "k".into(), value: size.value().into() }),
             Call::Get(size) => Request::Get { key: size.key().into(), revision: None },
         };
         raftkv_wire::encode_request(self.calls.into(), &request, IfNotLeading::Forward, &mut self.output);
     }
 
-    fn send_grpc(&mut self, call: Call) {
-        let (path, message) = match call {
-            Call::Put(size) => {
-                let put = PutRequest { key: "k".into(), value: size.value(), ..PutRequest::default() };
-                ("/etcdserverpb.KV/Put", put.encode_to_vec())
-            }
-            Call::Get(size) => {
-                let range = RangeRequest { key: size.key().into(), ..RangeRequest::default() };
-                (RANGE, range.encode_to_vec())
-            }
-        };
-        self.send_unary(path, &message);
+    fn send_range(&mut self, key: &'static str) {
+        self.send_unary("/etcdserverpb.KV/Range", RangeRequest { key: key.into(), ..RangeRequest::default() });
     }
 
-    fn send_unary(&mut self, path: &str, message: &[u8]) {
+    fn send_unary(&mut self, path: &str, message: impl Message) {
         let stream = 2 * self.calls - 1;
         self.http2.begin(stream, path, &[]);
-        self.http2.send(stream, message);
+        self.http2.send(stream, &message.encode_to_vec());
         self.http2.end(stream);
         self.output.unsplit(self.http2.output.split());
     }

@@ -99,7 +99,7 @@ fn shared_state() -> Arc<SharedState> {
     let shared = Arc::<SharedState>::default();
     shared.served.write().store.on_level(ETCD_LEVEL);
     for size in ValueSize::ALL {
-        let operations = [Operation::Put { key: size.key().into(), value: size.value() }].into_iter().collect();
+        let operations = [Operation::Put { key: size.key().into(), value: size.value().into() }].into_iter().collect();
         shared.served.write().store.apply(&Command { operations, ..Command::default() });
     }
     shared.served.publish_integrity(true);
