@@ -5,7 +5,6 @@
 //! guards the simulator must notice. Its figures come from here.
 
 use std::process::ExitCode;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use raftkv_base::guard::{self, Guard};
@@ -74,7 +73,7 @@ pub fn run(wanted: &Wanted) -> ExitCode {
     let guards = wanted.only.map_or_else(|| guard::ALL.iter().copied().filter(is_ours).collect(), |only| vec![only]);
     println!("{:<28} {:<18} {:<20} first failure", "removed guard", "seeds needed", "without assertions");
     let starts = guards.iter().flat_map(|guard| (0..wanted.starts).map(|start| (*guard, start)));
-    let missed = AtomicUsize::new(0);
+    let missed = Mutex::new(0);
     let done: Mutex<BTreeMap<String, Vec<Caught>>> = Mutex::default();
     runs::on_all_cores(starts, |(guard, start)| {
         let caught = catch(wanted, guard, wanted.from + start * SEEDS_APART);
@@ -82,7 +81,7 @@ pub fn run(wanted: &Wanted) -> ExitCode {
         let of_guard = done.entry(format!("{guard:?}")).or_default();
         of_guard.push(caught);
         if of_guard.len() as u64 == wanted.starts && !report(guard, of_guard, wanted) {
-            missed.fetch_add(1, Ordering::Relaxed);
+            *missed.lock() += 1;
         }
     });
     let missed = missed.into_inner();

@@ -4,6 +4,7 @@
 
 use raftkv_raft::Persist;
 
+use crate::availability::unchanged_since;
 use crate::bounds::{LEAD_MIN, SLOW_ELECTION_MAX};
 use crate::chance::Delay;
 use crate::plan::DistantNode;
@@ -78,10 +79,7 @@ impl World {
     pub fn check_slow_election(&mut self) -> Verdict {
         let term = (0..self.plan.nodes).filter_map(|at| self.term_led_by(at)).max();
         let election = self.liveness.slow_election.as_mut().expect("it has begun");
-        if election.leader.map(|(term, _)| term) != term {
-            election.leader = term.map(|term| (term, self.now));
-        }
-        if election.leader.is_some_and(|(_, since)| self.now >= since + LEAD_MIN) {
+        if unchanged_since(&mut election.leader, term, self.now).is_some_and(|since| self.now >= since + LEAD_MIN) {
             self.plan.network.delay = election.usual_delay;
             self.plan.distant = election.distant;
             self.liveness.slow_election = None;

@@ -36,9 +36,7 @@ impl World {
         for at in 0..self.nodes.len() {
             let (term, linked) = (self.led_term(at), self.linked_peers(at));
             let contacts = &mut self.availability.contacts[at];
-            if contacts.lead.map(|(term, _)| term) != term {
-                contacts.lead = term.map(|term| (term, self.now));
-            }
+            super::unchanged_since(&mut contacts.lead, term, self.now);
             contacts.links.extend(linked.into_iter().map(|peer| (peer, self.now)));
         }
     }

@@ -58,6 +58,12 @@ impl Availability {
     }
 }
 
+/// Keeps `value` in `known`, with the time of its last change. Returns that time.
+pub fn unchanged_since<T: Copy + Eq>(known: &mut Option<(T, Time)>, value: Option<T>, now: Time) -> Option<Time> {
+    known.take_if(|(old, _)| Some(*old) != value);
+    Some(known.get_or_insert((value?, now)).1)
+}
+
 impl World {
     pub fn on_sample(&mut self) -> Verdict {
         if self.checks.has_two_histories {

@@ -100,7 +100,7 @@ impl World {
         }
     }
 
-    pub(super) fn slots_with(&self, holds: impl Fn(usize) -> bool) -> Slots {
+    pub fn slots_with(&self, holds: impl Fn(usize) -> bool) -> Slots {
         (0..self.plan.nodes).filter(|at| holds(*at)).fold(0, |slots, at| slots | 1 << at)
     }
 
@@ -108,7 +108,7 @@ impl World {
         self.slots_with(|other| other == at || (self.is_path_clear(at, other) && self.is_path_clear(other, at)))
     }
 
-    pub(super) fn is_quorum_of(&self, slots: Slots, members: &Members) -> bool {
+    pub fn is_quorum_of(&self, slots: Slots, members: &Members) -> bool {
         let is_replaced = |member: &Member| members.is_rejoining(member.id) && members.outgoing.contains(member);
         is_quorum(members, |member| {
             contains(slots, slot_of(member.id)) && self.is_mounted(member) && !is_replaced(member)
@@ -144,10 +144,7 @@ impl World {
                     && self.nodes[at].replica().is_some_and(|replica| replica.view().leader.is_none())
             });
             let hand_over = &mut self.availability.conditions[at].hands_over_since;
-            if hand_over.map(|(term, _)| term) != term {
-                *hand_over = term.map(|term| (term, self.now));
-            }
-            if let Some((_, since)) = *hand_over {
+            if let Some(since) = super::unchanged_since(hand_over, term, self.now) {
                 let is_in_time = self.now <= since + timer_max(self.plan.election_time());
                 ensure("a hand-over ends", is_in_time, || {
                     format!("node {} has refused writes since {} ms; {}", at + 1, since / MILLI, self.describe_nodes())

@@ -89,8 +89,8 @@ impl World {
             (_, 0) => self.begin_round(drill),
             (Drill::HastyForwarder, 1..LIVES) => self.restart_forwarder(),
             (Drill::HastyForwarder, LIVES) => self.carry_out(),
-            (Drill::LateForward, 1) => self.depose_first_leader(),
-            (Drill::LateForward, 3) => self.depose_second_leader(),
+            (Drill::LateForward, 1) => self.depose(self.course.cast[0], self.plan.nodes_except(&self.course.cast)[0]),
+            (Drill::LateForward, 3) => self.depose(self.course.cast[2], self.course.cast[0]),
             (Drill::LateForward, 5) => self.carry_out(),
             (Drill::FigureEight, 1) => self.cut_off_first_leader(),
             (Drill::FigureEight, 3) => self.let_third_lead(),
@@ -156,11 +156,7 @@ impl World {
         let mut others = self.plan.nodes_except(&[leader]);
         self.random.shuffle(&mut others);
         let short = self.random.within(20 * MILLI, 300 * MILLI);
-        self.course.cast = match drill {
-            Drill::LongEntry => Vec::new(),
-            Drill::LateForward => vec![leader, others[0]],
-            _ => [&[leader][..], &others].concat(),
-        };
+        self.course.cast = [&[leader][..], &others].concat();
         match drill {
             Drill::DoubleVote => {
                 self.course.cast = others;
@@ -177,6 +173,7 @@ impl World {
                 self.stage_in(1, short);
             }
             Drill::LateForward => {
+                self.course.cast.truncate(2);
                 self.course.held = Some((others[0], leader));
                 self.stage_in(1, short);
             }
@@ -269,25 +266,13 @@ impl World {
 
     // ---- a forward that is late ----------------------------------------------------------------------------
 
-    fn depose_first_leader(&mut self) {
-        let leader = self.course.cast[0];
-        self.cut(across(&[leader], &self.plan.nodes_except(&[leader])));
-        self.hurry(self.plan.nodes_except(&self.course.cast)[0]);
-        self.stage_in(2, 4 * self.plan.election_time());
-    }
-
-    fn depose_second_leader(&mut self) {
-        let second = *self.course.cast.last().expect("it has just led");
-        self.cut(across(&[second], &self.plan.nodes_except(&[second])));
-        self.hurry(self.course.cast[0]);
-        self.stage_in(4, 4 * self.plan.election_time());
-    }
-
-    /// Makes this node the first to miss the leader that was just cut off. Its clock jumps as soon as the others would
+    /// Cuts off `leader`, and makes `successor` the first to miss it. The successor's clock jumps as soon as the others would
     /// vote for it.
-    fn hurry(&mut self, at: usize) {
+    fn depose(&mut self, leader: usize, successor: usize) {
+        self.cut(across(&[leader], &self.plan.nodes_except(&[leader])));
         let wait_max = self.plan.election_timeout_min.as_nanos() as Time;
-        self.schedule(wait_max, Event::Hurry { at, by: wait_max });
+        self.schedule(wait_max, Event::Hurry { at: successor, by: wait_max });
+        self.stage_in(self.course.stage + 1, 4 * self.plan.election_time());
     }
 
     // ---- a forwarder in haste ------------------------------------------------------------------------------

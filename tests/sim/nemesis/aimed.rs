@@ -12,10 +12,6 @@ const SHARED_HANG: Time = 9 * SECOND;
 
 const ISOLATIONS_MAX: u64 = 2;
 
-fn slots_of(members: &[Member]) -> Vec<usize> {
-    members.iter().map(|member| slot_of(member.id)).collect()
-}
-
 impl World {
     pub fn stall_disk(&mut self, at: usize, until: Time) {
         if self.nodes[at].stalled_until <= self.now {
@@ -67,7 +63,7 @@ impl World {
 
     /// After a hang under load, a node mostly installs another node's snapshot, and gives up its own jobs. So call this in a silent phase.
     pub fn hang_disk_within_job(&mut self) -> Verdict {
-        let Some(&at) = self.fit_followers().first() else { return Ok(()) };
+        let Some(&at) = self.fit_followers(self.checks.roster.voters()).first() else { return Ok(()) };
         let deadline = self.now + SECOND;
         self.order_directly(at, Request::Snapshot { at_least: self.applied_by(at) });
         while !has_unfinished_snapshot(&self.nodes[at].disk) && self.now < deadline {
@@ -101,19 +97,19 @@ impl World {
 
     /// The successor fails before the leader can know, so the leader must give up the hand-over.
     fn transfer_to_failing_node(&mut self) {
-        let Some(at) = self.random.try_pick(&self.fit_followers()) else { return self.transfer_to(None) };
+        let followers = self.fit_followers(self.checks.roster.voters());
+        let Some(at) = self.random.try_pick(&followers) else { return self.transfer_to(None) };
         let lasts = self.random.within(2, 5) * self.plan.election_time();
         self.tally.count(Fault::SuccessorFailed);
         self.take_out(at, lasts);
         self.transfer_to(Some(self.nodes[at].id));
     }
 
-    /// The voters without a fault, except the leader. There are none without a leader.
-    fn fit_followers(&self) -> Vec<usize> {
-        let Some((leader, members)) = self.leader_slot().zip(self.checks.roster.members()) else { return Vec::new() };
-        let mut followers = slots_of(&members.voters);
-        followers.retain(|at| *at != leader && self.availability.conditions[*at].is_fit);
-        followers
+    /// The slots of those `members` that have no fault, except the leader. There are none without a leader.
+    fn fit_followers(&self, members: &[Member]) -> Vec<usize> {
+        let Some(leader) = self.leader_slot() else { return Vec::new() };
+        let slots = members.iter().map(|member| slot_of(member.id));
+        slots.filter(|at| *at != leader && self.availability.conditions[*at].is_fit).collect()
     }
 
     fn take_out(&mut self, at: usize, lasts: Time) {
@@ -129,7 +125,7 @@ impl World {
     /// Takes out followers until the cluster needs each remaining voter.
     pub fn leave_bare_quorum(&mut self) {
         let voters = self.checks.roster.voters().len();
-        let mut followers = self.fit_followers();
+        let mut followers = self.fit_followers(self.checks.roster.voters());
         let lasts = self.plan.election_time() + self.random.within(SECOND, 3 * SECOND);
         while followers.len() > voters / 2 {
             let at = followers.swap_remove(self.random.index(followers.len()));
@@ -141,11 +137,10 @@ impl World {
     /// nor confirm its reads. So some clients go on reading from this side, while the others write.
     pub fn maybe_leave_leader_with_learners(&mut self) {
         let Some((leader, members)) = self.leader_slot().zip(self.checks.roster.members()) else { return };
-        let is_fit = |at: &usize| *at != leader && self.availability.conditions[*at].is_fit;
-        let mut side = Vec::from_iter(slots_of(&members.learners).into_iter().filter(is_fit));
+        let (mut side, followers) = (self.fit_followers(&members.learners), self.fit_followers(&members.voters));
         let is_due = self.tally.times(Fault::LeaderWithLearners) < ISOLATIONS_MAX
             && self.clients.iter().all(|client| client.reads_from.is_none());
-        if side.is_empty() || leader >= self.plan.nodes || !is_due || !self.are_enough(&self.fit_followers()) {
+        if side.is_empty() || leader >= self.plan.nodes || !is_due || !self.are_enough(&followers) {
             return;
         }
         self.tally.count(Fault::LeaderWithLearners);

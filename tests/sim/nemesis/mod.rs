@@ -55,14 +55,6 @@ pub fn across(left: &[usize], right: &[usize]) -> Pairs {
     left.iter().flat_map(|l| right.iter().flat_map(|r| [(*l, *r), (*r, *l)])).collect()
 }
 
-/// Splits `nodes` into two parts. Neither of them is empty.
-fn halves(mut nodes: Vec<usize>, random: &mut Random) -> (Vec<usize>, Vec<usize>) {
-    random.shuffle(&mut nodes);
-    let cut = 1 + random.index(nodes.len() - 1);
-    let right = nodes.split_off(cut);
-    (nodes, right)
-}
-
 impl World {
     pub fn on_nemesis(&mut self) {
         if self.faults_are_on {
@@ -203,29 +195,23 @@ impl World {
             return;
         }
         let lasts = self.random.skewed(50 * MILLI, self.plan.lasts_max);
-        let pairs = match nemesis {
-            Nemesis::Split => {
-                self.tally.count(Fault::PartitionSymmetric);
-                let (left, right) = halves(all, &mut self.random);
-                across(&left, &right)
-            }
-            Nemesis::OneWay => {
-                self.tally.count(Fault::PartitionOneWay);
-                let (left, right) = halves(all, &mut self.random);
-                across(&left, &right).into_iter().filter(|(from, _)| left.contains(from)).collect()
-            }
-            Nemesis::Bridge if all.len() >= 3 => {
-                self.tally.count(Fault::PartitionBridge);
-                all.remove(self.random.index(self.plan.nodes));
-                let (left, right) = halves(all, &mut self.random);
-                across(&left, &right)
-            }
-            Nemesis::Rolling => {
-                self.tally.count(Fault::PartitionRolling);
-                return self.roll(0);
-            }
+        self.tally.count(match nemesis {
+            Nemesis::Split => Fault::PartitionSymmetric,
+            Nemesis::OneWay => Fault::PartitionOneWay,
+            Nemesis::Bridge if all.len() >= 3 => Fault::PartitionBridge,
+            Nemesis::Rolling => Fault::PartitionRolling,
             _ => return,
-        };
+        });
+        match nemesis {
+            Nemesis::Rolling => return self.roll(0),
+            Nemesis::Bridge => _ = all.remove(self.random.index(self.plan.nodes)),
+            _ => {}
+        }
+        self.random.shuffle(&mut all);
+        // Neither part is empty.
+        let (left, right) = all.split_at(1 + self.random.index(all.len() - 1));
+        let mut pairs = across(left, right);
+        pairs.retain(|(from, _)| nemesis != Nemesis::OneWay || left.contains(from));
         self.network.paths.block(&pairs);
         self.heal_after(lasts, FaultEnd::Unblock(pairs));
     }

@@ -9,6 +9,7 @@ use crate::checkers::durable::Shadow;
 use crate::prelude::*;
 
 /// A directory that no process uses. The fields are those of `Node`.
+#[derive(Default)]
 pub struct Directory {
     pub disk: MemoryDisk,
     pub(super) shadow: Shadow,
@@ -21,15 +22,7 @@ pub struct Directory {
 
 impl VolumeOperator {
     pub(super) fn empty_directory(&mut self) -> Directory {
-        Directory {
-            disk: MemoryDisk::seeded(self.random.split()),
-            shadow: Shadow::default(),
-            installed: LogIndex::ZERO,
-            is_damaged: false,
-            lost: BTreeSet::new(),
-            is_wrong: false,
-            joins: false,
-        }
+        Directory { disk: MemoryDisk::seeded(self.random.split()), ..Directory::default() }
     }
 }
 

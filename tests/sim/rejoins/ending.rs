@@ -110,10 +110,8 @@ impl World {
     pub fn are_enough_directories(&self, some: &[usize], members: &Members) -> bool {
         let is_there = |member: &Member| some.contains(&slot_of(member.id)) && self.is_mounted(member);
         let are_all_there = members.voting().all(is_there);
-        let counts =
-            |member: &Member| is_there(member) && (are_all_there || !self.nodes[slot_of(member.id)].is_damaged);
-        let is_replaced = |member: &Member| members.is_rejoining(member.id) && members.outgoing.contains(member);
-        is_quorum(members, |member| counts(member) && !is_replaced(member))
+        let counting = self.slots_with(|at| some.contains(&at) && (are_all_there || !self.nodes[at].is_damaged));
+        self.is_quorum_of(counting, members)
     }
 
     /// Whether a healed majority must give the node in this slot its seat.
