@@ -127,9 +127,6 @@ impl Call {
     }
 
     pub fn check_allowed(&self, world: &World, revision: Revision) -> Verdict {
-        if self.sender == UNLIMITED {
-            return Ok(());
-        }
         rights::on_allowed(&world.checks.model, self.acknowledged, self.sender, &self.request, revision)
     }
 

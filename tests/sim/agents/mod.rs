@@ -133,25 +133,6 @@ impl FrameAgent {
         })
     }
 
-    fn ask(&mut self, world: &mut World) {
-        if world.is_silent_phase() || !self.behaviour.has_work(world) {
-            self.behaviour.on_idle();
-            if !world.faults_are_on {
-                self.hang_up(world);
-            }
-            return world.set_timer(Timer::Agent(self.who), world.plan.agent_idle_pause);
-        }
-        let (conn, request) = (self.connect(world), self.behaviour.request(world));
-        let number = world.timers[&Timer::Agent(self.who)];
-        world.send_frame(conn, number, &request, ReadBy::Any.if_not_leading(&request));
-        let wait = if let Request::Changes(poll) = &request { poll.wait.as_nanos() as Time } else { 0 };
-        world.set_timer(Timer::Agent(self.who), wait + world.plan.agent_timeout);
-        let mut call = Call::begin(world, conn, request);
-        self.behaviour.complete_call(&mut call);
-        world.checks.transactions.on_sent(call.sender, &call.request);
-        self.call = Some(call);
-    }
-
     fn on_reply(&mut self, world: &mut World, answer: &Answer) -> Verdict {
         let call = self.call.take().expect("a node answers each request once");
         match call.classify(world, answer, self.behaviour.certificate())? {
@@ -175,7 +156,23 @@ impl FrameAgent {
 
 impl EventHandler for FrameAgent {
     fn on_wake(&mut self, world: &mut World) -> Verdict {
-        self.ask(world);
+        if world.is_silent_phase() || !self.behaviour.has_work(world) {
+            self.behaviour.on_idle();
+            if !world.faults_are_on {
+                self.hang_up(world);
+            }
+            world.set_timer(Timer::Agent(self.who), world.plan.agent_idle_pause);
+            return Ok(());
+        }
+        let (conn, request) = (self.connect(world), self.behaviour.request(world));
+        let number = world.timers[&Timer::Agent(self.who)];
+        world.send_frame(conn, number, &request, ReadBy::Any.if_not_leading(&request));
+        let wait = if let Request::Changes(poll) = &request { poll.wait.as_nanos() as Time } else { 0 };
+        world.set_timer(Timer::Agent(self.who), wait + world.plan.agent_timeout);
+        let mut call = Call::begin(world, conn, request);
+        self.behaviour.complete_call(&mut call);
+        world.checks.transactions.on_sent(call.sender, &call.request);
+        self.call = Some(call);
         Ok(())
     }
 

@@ -96,9 +96,9 @@ impl UserAgent {
     /// Makes the same draws twice: with the keys as the user names them, and with whole keys. So the checkers need not translate a
     /// request as the production code does.
     fn draw_twice<T>(&self, world: &mut World, caller: Caller, draw: impl Fn(&mut Workload<'_>) -> T) -> (T, T) {
-        let random = world.random.split();
+        let (random, home) = (world.random.split(), &self.home[..]);
         let draw_with = |names| draw(&mut Workload { caller, names, ..Workload::new(world, &mut random.clone()) });
-        (draw_with(KeyNames::WithoutHome(&self.home)), draw_with(KeyNames::WithHome(&self.home)))
+        (draw_with(KeyNames { home, start: &[] }), draw_with(KeyNames { home, start: home }))
     }
 
     fn poll(&mut self, world: &mut World, caller: Caller) -> (Request, Request) {

@@ -31,7 +31,7 @@ impl ModelledWrite {
     pub fn last_of(model: &Model, caller: Caller, revision: Revision, root: Option<&Instruction>) -> ModelledWrite {
         let user = model.latest.users.user_of(caller).map(|user| user.name.clone());
         let user = user.or_else(|| (caller == Caller::NODE).then(|| "(node)".to_string()));
-        let mut changed_keys = model.changed_keys().to_vec();
+        let mut changed_keys = model.changed_keys.clone();
         // The audit log names the keys of a list with their own parts.
         if let Some(Instruction::DeleteList(part)) = root {
             changed_keys.retain(|key| part.keys.contains(key));

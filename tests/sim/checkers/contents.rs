@@ -85,7 +85,7 @@ impl Contents<'_> {
             (id, lease.ttl.as_millis() as u64, lease.last_ms(), is_marked, lease.user, keys)
         });
         self.equal("lease, TTL, end, mark, owner and keys", stored, modelled)?;
-        self.equal("number of leases", [store.lease_count()], [lifetimes.lease_count()])
+        self.equal("number of leases", [store.lease_count()], [lifetimes.leases().count()])
     }
 
     fn compare_users(&self) -> Verdict {

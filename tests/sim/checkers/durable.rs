@@ -46,9 +46,7 @@ impl Shadow {
     }
 
     pub fn on_wiped(&mut self) {
-        let mut former = std::mem::take(&mut self.former);
-        former.extend(self.instance.map(|instance| (instance, std::mem::take(&mut self.durable))));
-        *self = Shadow { former, disk: self.disk.emptied(), ..Shadow::default() };
+        self.exchange(Shadow { disk: self.disk.emptied(), ..Shadow::default() });
     }
 
     /// The node gets the directory of `other`. Returns the shadow of the directory that it had, which may return in the same way.

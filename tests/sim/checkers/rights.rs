@@ -84,6 +84,9 @@ pub fn on_denied(model: &Model, since: LogIndex, caller: Caller, request: &Reque
 
 /// The answer shows the state at `revision`. So rules that have seen this revision must allow the request.
 pub fn on_allowed(model: &Model, since: LogIndex, caller: Caller, request: &Request, revision: Revision) -> Verdict {
+    if caller == UNLIMITED {
+        return Ok(());
+    }
     let is_allowed =
         model.states_since(since).iter().any(|state| state.revision >= revision && state.allows(caller, request));
     ensure("no answer uses a right that its user lacks", is_allowed, || {

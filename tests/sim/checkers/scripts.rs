@@ -44,10 +44,6 @@ fn has_read_present_value(model: &Model, conditions: &[RoutineCondition]) -> boo
     })
 }
 
-fn counter_at(model: &Model, revision: Revision) -> i64 {
-    model.get(&COUNTER, revision).map_or(0, |found| number_in(&found.value))
-}
-
 fn number_in(value: &[u8]) -> i64 {
     String::from_utf8_lossy(value).parse().expect("the counter is a number")
 }
@@ -80,7 +76,7 @@ impl Scripts {
             other => unreachable!("no script has the effects {other:?}"),
         };
         let number = number_in(value);
-        if number != counter_at(model, model.revision()) + 1 {
+        if number != model.get(&COUNTER, model.revision()).map_or(0, |found| number_in(&found.value)) + 1 {
             return Ok(());
         }
         self.has_previous_held = true;

@@ -6,11 +6,11 @@ use raftkv_api::access::Quota;
 use raftkv_api::{ActionResult, Comparison, Condition, Expected, Order, Scan, ScanContent, ScanPage, Unmet, Written};
 use raftkv_base::limits::UNMET_VALUE_BYTES_MAX;
 
-use super::versions::{Versions, is_in};
+use super::is_in;
 use crate::prelude::*;
 
 pub struct Draft<'a> {
-    pub versions: &'a Versions,
+    pub model: &'a Model,
     pub caller: Caller,
     /// Its revision stays the one before the step.
     pub state: State,
@@ -31,14 +31,14 @@ pub fn use_of<'a>(pairs: impl IntoIterator<Item = (&'a Bytes, &'a Found)>) -> Qu
 }
 
 impl<'a> Draft<'a> {
-    pub fn new(versions: &'a Versions, state: &State, caller: Caller) -> Draft<'a> {
-        Draft { versions, caller, state: state.clone(), changes: BTreeMap::new(), cleared: BTreeSet::new() }
+    pub fn new(model: &'a Model, state: &State, caller: Caller) -> Draft<'a> {
+        Draft { model, caller, state: state.clone(), changes: BTreeMap::new(), cleared: BTreeSet::new() }
     }
 
     pub fn get(&self, key: &Bytes) -> Option<&Found> {
         match self.changes.get(key) {
             Some(changed) => changed.as_ref(),
-            None => self.versions.get(key, self.state.revision).filter(|_| !self.cleared.contains(key)),
+            None => self.model.get(key, self.state.revision).filter(|_| !self.cleared.contains(key)),
         }
     }
 
@@ -49,7 +49,7 @@ impl<'a> Draft<'a> {
     }
 
     fn pairs_with_cleared(&self, range: &KeyRange) -> BTreeMap<&Bytes, &Found> {
-        let mut pairs = BTreeMap::from_iter(self.versions.pairs(range, self.state.revision));
+        let mut pairs = BTreeMap::from_iter(self.model.pairs(range, self.state.revision));
         for (key, changed) in self.changes.iter().filter(|(key, _)| is_in(range, key)) {
             match changed {
                 Some(found) => pairs.insert(key, found),
@@ -148,7 +148,7 @@ impl<'a> Draft<'a> {
                 continue;
             }
             let range = super::range_of_prefix(prefix);
-            let before = use_of(self.versions.pairs(&range, self.state.revision));
+            let before = use_of(self.model.pairs(&range, self.state.revision));
             let after = use_of(self.pairs_with_cleared(&range));
             if passes(quota.keys, before.keys, after.keys) || passes(quota.bytes, before.bytes, after.bytes) {
                 return Err(ErrorCode::QuotaExceeded);

@@ -117,21 +117,23 @@ impl Lifetimes {
         }
     }
 
+    /// Also the leases that are over, until the next expiry.
+    pub fn leases(&self) -> impl Iterator<Item = (LeaseId, Countdown)> {
+        let all = self.countdowns.iter();
+        all.filter_map(|(mortal, lease)| if let Mortal::Lease(id) = mortal { Some((*id, *lease)) } else { None })
+    }
+
     pub fn live_leases(&self) -> impl Iterator<Item = (LeaseId, Countdown)> {
-        self.countdowns.iter().filter_map(|(mortal, countdown)| match mortal {
-            Mortal::Lease(id) if !self.is_over(countdown) => Some((*id, *countdown)),
-            _ => None,
-        })
+        self.leases().filter(|(_, lease)| !self.is_over(lease))
     }
 
     /// After an outage, each live lease has its time to live or 5 s, once between two keep-alives.
     pub fn extend_leases(&mut self, now_ms: u64) {
-        for (mortal, countdown) in self.countdowns.clone() {
-            let from_ms = now_ms.saturating_sub((countdown.ttl.as_millis() as u64).saturating_sub(GRACE_MAX_MS));
-            let is_due =
-                !self.is_over(&countdown) && countdown.state == CountdownState::Plain && from_ms > countdown.from_ms;
-            if is_due && matches!(mortal, Mortal::Lease(_)) {
-                self.countdowns.insert(mortal, Countdown { from_ms, state: CountdownState::Extended, ..countdown });
+        for (id, lease) in Vec::from_iter(self.live_leases()) {
+            let from_ms = now_ms.saturating_sub((lease.ttl.as_millis() as u64).saturating_sub(GRACE_MAX_MS));
+            if lease.state == CountdownState::Plain && from_ms > lease.from_ms {
+                let extended = Countdown { from_ms, state: CountdownState::Extended, ..lease };
+                self.countdowns.insert(Mortal::Lease(id), extended);
             }
         }
     }
@@ -193,10 +195,6 @@ impl Lifetimes {
         self.countdowns.get(&Mortal::Lease(id)).copied()
     }
 
-    pub fn lease_count(&self) -> usize {
-        self.countdowns.keys().filter(|mortal| matches!(mortal, Mortal::Lease(_))).count()
-    }
-
     /// The removal of a user ends its leases without keys.
     pub fn on_user_removed(&mut self, user: UserId) {
         self.countdowns
@@ -211,9 +209,7 @@ impl Lifetimes {
 
     /// Forgets `ended`, and returns the keys to delete.
     pub fn end(&mut self, ended: &[Mortal]) -> Vec<Bytes> {
-        let keys = self.owners.iter().filter(|(_, owner)| ended.contains(owner)).map(|(key, _)| key.clone()).collect();
-        self.owners.retain(|_, owner| !ended.contains(owner));
         self.countdowns.retain(|mortal, _| !ended.contains(mortal));
-        keys
+        self.owners.extract_if(.., |_, owner| ended.contains(owner)).map(|(key, _)| key).collect()
     }
 }

@@ -17,7 +17,7 @@ mod draft;
 pub mod lifetimes;
 mod lists;
 mod permissions;
-pub mod reads;
+mod reads;
 mod routines;
 pub mod sessions;
 pub mod sizes;
@@ -38,8 +38,8 @@ use self::sessions::{Handling, SessionModel};
 use self::sizes::Sizes;
 use self::traced::TracedWrites;
 use self::users::Users;
+use self::versions::Version;
 pub use self::versions::is_in;
-use self::versions::{Version, Versions};
 use crate::prelude::*;
 
 pub type Answer = Result<Outcome, ErrorCode>;
@@ -65,14 +65,15 @@ pub struct Model {
     states: Vec<State>,
     /// Each state that has denied a command, with the index of that entry. A later command of the entry may remove the reason.
     denials: Vec<(LogIndex, State)>,
-    versions: Versions,
+    /// The versions of each key have ascending revisions.
+    versions: BTreeMap<Bytes, Vec<Version>>,
     pub sizes: Sizes,
     pub traced: TracedWrites,
     pub sessions: SessionModel,
     /// Sessions and leases share one series of ids.
     last_id: u64,
     /// The keys that the last command of a client has changed.
-    changed_keys: Vec<Bytes>,
+    pub changed_keys: Vec<Bytes>,
 }
 
 pub fn range_of_prefix(prefix: &[u8]) -> KeyRange {
@@ -125,10 +126,6 @@ impl Model {
     pub fn trims(&self) -> u64 {
         self.states.windows(2).filter(|pair| pair[0].trimmed.is_some() && pair[0].trimmed < pair[1].trimmed).count()
             as u64
-    }
-
-    pub fn changed_keys(&self) -> &[Bytes] {
-        &self.changed_keys
     }
 
     /// Call this after each committed entry.
@@ -213,7 +210,7 @@ impl Model {
 
     /// The quotas judge the whole list. Then each plain write makes a revision, even if it changes nothing.
     fn write(&mut self, operations: &[Operation]) -> Result<Vec<Written>, ErrorCode> {
-        let mut whole = Draft::new(&self.versions, &self.latest, Caller::ANONYMOUS);
+        let mut whole = Draft::new(self, &self.latest, Caller::ANONYMOUS);
         let written = operations.iter().map(|operation| whole.write(operation)).collect();
         whole.check_quotas()?;
         for operation in operations {
@@ -261,7 +258,7 @@ impl Model {
         caller: Caller,
         run: impl FnOnce(&mut Draft) -> Result<T, ErrorCode>,
     ) -> Result<T, ErrorCode> {
-        let mut draft = Draft::new(&self.versions, &self.latest, caller);
+        let mut draft = Draft::new(self, &self.latest, caller);
         let result = run(&mut draft)?;
         let Draft { state, mut changes, cleared, .. } = draft;
         for key in cleared {
@@ -271,11 +268,11 @@ impl Model {
         self.latest.revision.0 += u64::from(!changes.is_empty());
         let revision = self.revision();
         for (key, found) in changes {
-            let old = self.versions.get(&key, revision);
+            let old = self.get(&key, revision).cloned();
             if old.is_some() || found.is_some() {
-                self.sizes.on_change(revision, &key, old, found.as_ref());
-                self.versions
-                    .push(key.clone(), Version { revision, found, lease: self.latest.lifetimes.lease_of(&key) });
+                self.sizes.on_change(revision, &key, old.as_ref(), found.as_ref());
+                let lease = self.latest.lifetimes.lease_of(&key);
+                self.versions.entry(key.clone()).or_default().push(Version { revision, found, lease });
                 self.changed_keys.push(key);
             }
         }

@@ -95,11 +95,11 @@ impl Draft<'_> {
             // The other conditions see the state before the routine.
             RoutineCondition::Unchanged { key, since } => {
                 let before = self.state.revision;
-                let is_known = self.versions.get(key, before).is_some() || self.state.trimmed <= Some(*since);
-                is_known && self.versions.at(key, before).is_none_or(|last| last.revision <= *since)
+                let is_known = self.model.get(key, before).is_some() || self.state.trimmed <= Some(*since);
+                is_known && self.model.version_at(key, before).is_none_or(|last| last.revision <= *since)
             }
             RoutineCondition::Each { range, how, attribute } => {
-                let mut pairs = self.versions.pairs(range, self.state.revision).peekable();
+                let mut pairs = self.model.pairs(range, self.state.revision).peekable();
                 if pairs.peek().is_none() {
                     return self.has_attribute(None, *how, attribute);
                 }
@@ -118,7 +118,7 @@ impl Draft<'_> {
             Attribute::Created(claimed) => (found.map(|found| found.create_revision.0), claimed),
             Attribute::Modified(claimed) => (found.map(|found| found.mod_revision.0), claimed),
             Attribute::Lease(claimed) => {
-                (pair.and_then(|(key, _)| self.versions.at(key, self.state.revision)?.lease).map(|id| id.0), claimed)
+                (pair.and_then(|(key, _)| self.model.lease_of(key, self.state.revision)).map(|id| id.0), claimed)
             }
         };
         compare(stored.unwrap_or(0).cast_signed(), how, *claimed)
@@ -174,7 +174,7 @@ impl Draft<'_> {
     fn clear(&mut self, range: &KeyRange) -> u64 {
         let count = self.delete_range(range);
         self.changes.retain(|key, _| !is_in(range, key));
-        self.cleared.extend(self.versions.pairs(range, self.state.revision).map(|(key, _)| key.clone()));
+        self.cleared.extend(self.model.pairs(range, self.state.revision).map(|(key, _)| key.clone()));
         count
     }
 

@@ -27,17 +27,12 @@ fn overhead_bytes(key: &[u8], old: Option<&Found>, new: Option<&Found>) -> u64 {
     CHANGE_OVERHEAD_BYTES + if is_indexed { INDEX_OVERHEAD_BYTES + key.len() as u64 } else { 0 }
 }
 
-/// An upper bound on the memory that the history allocates for one change. The allocator rounds a size up by a quarter at most.
-fn allocated_bytes(key: &[u8], old: Option<&Found>, new: Option<&Found>) -> u64 {
-    let value_bytes = old.map_or(0, |old| old.value.len());
-    (key.len() + value_bytes) as u64 * 5 / 4 + overhead_bytes(key, old, new)
-}
-
 #[derive(Clone, Copy, Default)]
 struct Totals {
     record_bytes: u64,
     /// Of all changes so far.
     history_bytes: u64,
+    /// An upper bound on the memory that the history allocates. The allocator rounds a size up by a quarter at most.
     allocated_bytes: u64,
 }
 
@@ -55,15 +50,16 @@ impl Sizes {
         let bytes = |found: Option<&Found>| found.map_or(0, |found| record_bytes(key.len(), found.value.len()));
         let mut totals = self.at(revision);
         totals.record_bytes = totals.record_bytes + bytes(new) - bytes(old);
-        totals.history_bytes += bytes(old) + overhead_bytes(key, old, new);
-        totals.allocated_bytes += allocated_bytes(key, old, new);
+        let overhead_bytes = overhead_bytes(key, old, new);
+        totals.history_bytes += bytes(old) + overhead_bytes;
+        totals.allocated_bytes += (key.len() + old.map_or(0, |old| old.value.len())) as u64 * 5 / 4 + overhead_bytes;
         self.0.push((revision, totals));
     }
 
     /// The keys, their lifetimes and the leases.
     pub fn data_bytes(&self, State { revision, lifetimes, .. }: &State) -> u64 {
         let of_keys: usize = lifetimes.expiring_keys().map(|key| key.len() + EXPIRY_OVERHEAD_BYTES).sum();
-        self.at(*revision).record_bytes + (of_keys + lifetimes.lease_count() * EXPIRY_OVERHEAD_BYTES) as u64
+        self.at(*revision).record_bytes + (of_keys + lifetimes.leases().count() * EXPIRY_OVERHEAD_BYTES) as u64
     }
 
     /// An upper bound on the memory for the changes of `first` and of all later revisions.

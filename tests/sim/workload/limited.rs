@@ -50,7 +50,7 @@ impl Workload<'_> {
         if sessions.is_empty() {
             return Request::OpenSession;
         }
-        let id = WriteId { session: self.one_of(&sessions).0, number: self.number, confirmed: 0 };
+        let id = WriteId { session: self.random.pick(&sessions).0, number: self.number, confirmed: 0 };
         Request::Once { id, write: Box::new(self.write_for_session()) }
     }
 
@@ -76,7 +76,7 @@ impl Workload<'_> {
 
     fn access_change(&mut self) -> AccessChange {
         let rule = Rule { permission: Permission::ReadWrite, range: KeyRange::default() };
-        self.one_of(&[
+        self.random.pick(&[
             AccessChange::SetMode(AccessMode::Off),
             AccessChange::GrantRole { user: "ann".into(), role: "root".into() },
             AccessChange::SetPassword { user: "bob".into(), hash: None },
@@ -118,6 +118,6 @@ impl Workload<'_> {
             Request::ChangeMembers { change: MemberChange::Demote { id }, force: false },
         ];
         requests.extend(instructions.map(Request::from));
-        self.one_of(&requests)
+        self.random.pick(&requests)
     }
 }

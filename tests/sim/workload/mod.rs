@@ -23,31 +23,23 @@ pub struct Workload<'a> {
     pub number: u64,
 }
 
-/// How a request names the keys in this home. The home may be empty.
-#[derive(Clone, Copy)]
-pub enum KeyNames<'a> {
-    WithHome(&'a [u8]),
-    WithoutHome(&'a [u8]),
+/// How a request names the keys in a home.
+#[derive(Clone, Copy, Default)]
+pub struct KeyNames<'a> {
+    /// It may be empty.
+    pub home: &'a [u8],
+    /// The bytes with which each name begins: the home, or none.
+    pub start: &'a [u8],
 }
 
-impl<'a> KeyNames<'a> {
-    fn home(self) -> &'a [u8] {
-        let (KeyNames::WithHome(home) | KeyNames::WithoutHome(home)) = self;
-        home
-    }
-
-    /// The bytes with which each name begins.
-    fn start(self) -> &'a [u8] {
-        if let KeyNames::WithHome(home) = self { home } else { &[] }
-    }
-
+impl KeyNames<'_> {
     /// `None`: the key lies outside the home.
     fn name_of(self, key: &[u8]) -> Option<Bytes> {
-        Some([self.start(), key.strip_prefix(self.home())?].concat().into())
+        Some([self.start, key.strip_prefix(self.home)?].concat().into())
     }
 
     fn key_of(self, name: &[u8]) -> Vec<u8> {
-        [self.home(), &name[self.start().len()..]].concat()
+        [self.home, &name[self.start.len()..]].concat()
     }
 }
 
@@ -68,7 +60,7 @@ impl<'a> Workload<'a> {
             plan: &world.plan,
             plain_keys: &world.keys,
             caller: UNLIMITED,
-            names: KeyNames::WithHome(&[]),
+            names: KeyNames::default(),
             number: world.asked,
         }
     }
@@ -145,7 +137,7 @@ impl<'a> Workload<'a> {
 
     fn comparison(&mut self) -> Comparison {
         use Comparison::{Equal, Greater, Less, NotEqual};
-        self.one_of(&[Equal, Equal, Equal, Equal, NotEqual, Less, Greater])
+        self.random.pick(&[Equal, Equal, Equal, Equal, NotEqual, Less, Greater])
     }
 
     fn condition_on(&mut self, key: Bytes) -> Condition {
@@ -190,10 +182,8 @@ impl<'a> Workload<'a> {
     fn lease(&mut self) -> Option<LeaseId> {
         let state = &self.checks.model.latest;
         let owner = state.users.confined(self.caller).filter(|_| self.random.below(4) > 0);
-        let leases = Vec::from_iter(state.lifetimes.countdowns.iter().filter_map(|(mortal, countdown)| match mortal {
-            Mortal::Lease(id) if owner.is_none_or(|owner| owner == countdown.user) => Some(*id),
-            _ => None,
-        }));
+        let leases = state.lifetimes.leases().filter(|(_, lease)| owner.is_none_or(|owner| owner == lease.user));
+        let leases = Vec::from_iter(leases.map(|(id, _)| id));
         leases.get(self.random.index(leases.len() * 3 / 2 + 1)).copied()
     }
 
@@ -219,15 +209,15 @@ impl<'a> Workload<'a> {
     }
 
     fn amount(&mut self) -> i64 {
-        self.one_of(&[1, 1, 1, 1, 0, -1, 7, -20, 1000, i64::MAX, i64::MIN])
+        self.random.pick(&[1, 1, 1, 1, 0, -1, 7, -20, 1000, i64::MAX, i64::MIN])
     }
 
     fn scan(&mut self) -> Scan {
         let scan = if self.random.one_in(16) {
             Scan::keys(self.prefix(BULK_PREFIX.as_bytes())).limit(2)
         } else {
-            let of_range = self.one_of(&[Scan::pairs, Scan::pairs, Scan::keys, Scan::count]);
-            of_range(self.range(Self::any_key)).limit(self.one_of(&[0, 0, 1, 2, 4]))
+            let of_range = self.random.pick(&[Scan::pairs, Scan::pairs, Scan::keys, Scan::count]);
+            of_range(self.range(Self::any_key)).limit(self.random.pick(&[0, 0, 1, 2, 4]))
         };
         if self.random.one_in(2) { scan.descending() } else { scan }
     }
@@ -247,13 +237,13 @@ impl<'a> Workload<'a> {
 
     /// The keys that have `prefix` after the home.
     fn prefix(&self, prefix: &[u8]) -> KeyRange {
-        range_of_prefix(&[self.names.start(), prefix].concat())
+        range_of_prefix(&[self.names.start, prefix].concat())
     }
 
     /// A prefix of `name`. Only in a home may it be empty.
     fn prefix_of(&mut self, name: &[u8]) -> KeyRange {
-        let in_home = &name[self.names.start().len()..];
-        let length = self.random.within(self.names.home().is_empty().into(), in_home.len() as u64);
+        let in_home = &name[self.names.start.len()..];
+        let length = self.random.within(self.names.home.is_empty().into(), in_home.len() as u64);
         self.prefix(&in_home[..length as usize])
     }
 
@@ -277,7 +267,7 @@ impl<'a> Workload<'a> {
 
     fn shared_key_that(&mut self, is_wanted: fn(&[u8]) -> bool) -> Bytes {
         loop {
-            let key = self.one_of(&SHARED_KEYS);
+            let key = self.random.pick(&SHARED_KEYS);
             if let Some(name) = self.names.name_of(key).filter(|_| is_wanted(key)) {
                 return name;
             }
@@ -285,12 +275,8 @@ impl<'a> Workload<'a> {
     }
 
     pub fn any_key(&mut self) -> Bytes {
-        let is_plain = self.names.home().is_empty() && self.random.one_in(4);
-        if is_plain { self.one_of(self.plain_keys) } else { self.shared_key() }
-    }
-
-    fn one_of<T: Clone>(&mut self, choices: &[T]) -> T {
-        self.random.pick(choices)
+        let is_plain = self.names.home.is_empty() && self.random.one_in(4);
+        if is_plain { self.random.pick(self.plain_keys) } else { self.shared_key() }
     }
 
     fn several<T>(&mut self, least: u64, most: u64, draw: fn(&mut Self) -> T) -> Vec<T> {

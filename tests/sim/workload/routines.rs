@@ -22,7 +22,7 @@ impl Workload<'_> {
     /// The part mostly continues a staged list, which may belong to another caller. An unfinished list stays in the snapshots.
     fn list_part(&mut self) -> ListPart {
         let staged = self.checks.model.latest.lists.iter().map(|((_, list), staged)| (*list, staged.parts));
-        let (list, number) = self.one_of(&Vec::from_iter(staged.chain([(self.number, 0)])));
+        let (list, number) = self.random.pick(&Vec::from_iter(staged.chain([(self.number, 0)])));
         ListPart { list, number, is_last: self.random.one_in(3), keys: self.several(1, 3, Self::shared_key) }
     }
 
@@ -68,7 +68,7 @@ impl Workload<'_> {
             0..2 => Instruction::Retime { key, expiry: self.expiry() },
             2..4 if key != to => Instruction::Copy { from: key, to },
             4..6 if key != to => Instruction::Move { from: key, to },
-            6 => Instruction::Splice { key, offset: self.one_of(&[None, Some(0), Some(20)]), bytes: "x".into() },
+            6 => Instruction::Splice { key, offset: self.random.pick(&[None, Some(0), Some(20)]), bytes: "x".into() },
             7..9 => Instruction::Add { key, amount: self.amount() },
             9 => Instruction::Delete(key),
             10 => Instruction::DeleteRange(self.range(Self::shared_key)),
@@ -91,7 +91,7 @@ impl Workload<'_> {
         match self.random.below(6) {
             0 => RoutineCondition::Exists(key),
             1 => RoutineCondition::Absent(key),
-            2 => RoutineCondition::Ttl { key, how: self.comparison(), ms: self.one_of(&[None, Some(500)]) },
+            2 => RoutineCondition::Ttl { key, how: self.comparison(), ms: self.random.pick(&[None, Some(500)]) },
             3 => RoutineCondition::Unchanged { key, since: self.revision() },
             _ => self.each(),
         }

@@ -1,7 +1,6 @@
 //! Judges the answers and the refusals of all calls except Watch. `leases`, `locks` and `users` judge the answers of their services.
 
-use prost::Message;
-use raftkv_etcd::messages::etcdserverpb::{CompactionResponse, RangeStreamResponse, ResponseHeader};
+use raftkv_etcd::messages::etcdserverpb::{CompactionResponse, RangeStreamResponse};
 
 use super::ledger::check_effect;
 use super::prelude::*;
@@ -150,7 +149,7 @@ impl EtcdCall {
         check_effect(&checks.model, request, &execution, revision).map(|()| revision)
     }
 
-    fn check_needs(&self, checks: &Checks, execution: &Execution<'_>) -> Verdict {
+    fn check_needs(&self, checks: &Checks, execution: &Execution) -> Verdict {
         for needed in &execution.needed_revisions {
             let readable = self.outset.compacted..=execution.began;
             ensure(HIDDEN, readable.contains(needed), || format!("{:?} has read outside {readable:?}", self.request))?;

@@ -4,13 +4,7 @@
 //! Beside the stream, the agent reads the current revision all the time. These *probes* show that the node works, and which events
 //! it has. A stream that stays silent beside quick probes has starved.
 
-use prost::Message;
-use raftkv_etcd::messages::etcdserverpb::watch_request::RequestUnion;
-use raftkv_etcd::messages::etcdserverpb::{
-    RangeRequest, RangeResponse, WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest,
-    WatchResponse,
-};
-use raftkv_etcd::messages::mvccpb::event::EventType;
+use raftkv_etcd::messages::etcdserverpb::{WatchCancelRequest, WatchProgressRequest, WatchRequest};
 use raftkv_interthread::status::NodeCondition;
 
 use super::calls::{INVALID_TOKEN, REFUSAL, decode};
@@ -20,6 +14,8 @@ use super::semantics::{Pairs, pairs_at, select};
 use super::session::{EndedCall, EtcdSession};
 use super::watches::{ALL_WATCHES, TIMELY, WatchChecker, revision_of};
 use super::workload::EtcdWorkload;
+use crate::agents::call::note;
+use crate::availability::unchanged_since;
 use crate::bounds::{ABANDONED_STREAM_MAX, CATCH_UP_PAGES_MAX, DELIVERY_MAX, ETCD_PROBE_MAX};
 
 /// The id of the cache's watch. No other watch reaches it.
@@ -145,7 +141,7 @@ impl OpenStream {
     }
 
     fn send(&mut self, world: &mut World, session: &mut EtcdSession, mut request: RequestUnion) {
-        session.note(world, Kind::Ask, &request);
+        note(world, session.channel.conn, Kind::Ask, &request);
         self.checker.on_sent(request.clone(), Outset::now(world, session.channel.conn, session.user.caller));
         if let RequestUnion::CreateRequest(create) = &mut request {
             session.user.shorten([&mut create.key, &mut create.range_end]);
@@ -176,9 +172,7 @@ impl OpenStream {
             return Ok(());
         };
         let leaderless_since = world.leaderless_since(session.channel.conn, conditions);
-        self.abandoned.take_if(|(since, _)| Some(*since) != leaderless_since);
-        let Some(since) = leaderless_since else { return Ok(()) };
-        let (_, noticed_at) = *self.abandoned.get_or_insert((since, world.now));
+        let Some(noticed_at) = unchanged_since(&mut self.abandoned, leaderless_since, world.now) else { return Ok(()) };
         let deadline = noticed_at + ABANDONED_STREAM_MAX;
         ensure("etcd: a node that is cut off ends its streams", world.now <= deadline, || {
             format!("the node of {:?} has {conditions:?} since {noticed_at} ns", self.opened)
@@ -253,14 +247,14 @@ impl Informer {
             let ended = session.on_received(world, id, received)?;
             return ended.map_or(Ok(()), |ended| self.on_read(world, session.channel.conn, ended));
         };
+        let opened = stream.opened;
         let troubled_at = world.http_troubled_at(session.channel.conn);
         // A new leader confirms no read while its first entry waits for disk space.
-        let has_full_disk = world.checks.refusals.has_full_disk(stream.opened.at);
+        let has_full_disk = world.checks.refusals.has_full_disk(opened.at);
         let mut response: WatchResponse = match received {
             Received::Message(message) => decode(&message),
             Received::End(result) => {
-                session.note(world, Kind::Answer, &result);
-                let opened = stream.opened;
+                note(world, session.channel.conn, Kind::Answer, &result);
                 let is_denial = result.as_ref().is_err_and(|status| status.is_denial());
                 let has_lost_right = is_denial && stream.checker.has_denied_watch(&world.checks);
                 self.on_stream_lost();
@@ -279,16 +273,15 @@ impl Informer {
         };
         let pairs = response.events.iter_mut().flat_map(|event| event.kv.iter_mut().chain(&mut event.prev_kv));
         session.user.complete(pairs);
-        session.note(world, Kind::Answer, &response);
+        note(world, session.channel.conn, Kind::Answer, &response);
         // The stream would refuse each further watch too.
         if response.created && response.cancel_reason.ends_with(INVALID_TOKEN.1) {
-            let opened = stream.opened;
             session.channel.grpc().cancel(id);
             session.channel.flush(world);
             self.on_stream_lost();
             return opened.on_denied(&world.checks, &Instruction::nothing().into());
         }
-        let has_new_trouble = troubled_at >= stream.opened.at && Some(troubled_at) > stream.disturbed_at;
+        let has_new_trouble = troubled_at >= opened.at && Some(troubled_at) > stream.disturbed_at;
         if has_new_trouble || session.longest_wait(world.now) > ETCD_PROBE_MAX {
             stream.checker.on_disturbance();
         }

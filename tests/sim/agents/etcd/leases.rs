@@ -2,8 +2,7 @@
 //! between the request and the answer.
 
 use raftkv_etcd::messages::etcdserverpb::{
-    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveResponse, LeaseLeasesResponse, LeaseRevokeResponse,
-    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
+    LeaseGrantResponse, LeaseKeepAliveResponse, LeaseLeasesResponse, LeaseRevokeResponse, LeaseTimeToLiveResponse,
 };
 
 use super::calls::decode;
@@ -22,8 +21,8 @@ impl EtcdCall {
         // A read may miss a committed entry whose client has no answer yet.
         let is_read = matches!(self.request, EtcdRequest::TimeToLive(_));
         let since = if is_read { self.outset.acknowledged } else { self.outset.committed };
-        let mut states = checks.model.leases_since(since, lease_id(id));
-        states.any(|lease| is_wanted(lease.map(|lease| lease.ttl.as_secs().cast_signed())))
+        let mut leases = checks.model.states_since(since).iter().map(|state| state.lifetimes.live(lease_id(id)).ok());
+        leases.any(|lease| is_wanted(lease.map(|lease| lease.ttl.as_secs().cast_signed())))
     }
 
     pub fn was_lease_absent(&self, checks: &Checks, id: i64) -> bool {
@@ -38,7 +37,8 @@ impl EtcdCall {
 
     /// The call has begun or ended the lease. Later reads must see the first entry that has done so.
     fn acknowledge(&self, checks: &mut Checks, id: i64) -> Verdict {
-        let mut is_live = checks.model.leases_since(self.outset.committed, lease_id(id)).map(|lease| lease.is_some());
+        let states = checks.model.states_since(self.outset.committed).iter();
+        let mut is_live = states.map(|state| state.lifetimes.live(lease_id(id)).is_ok());
         let was_live = is_live.next();
         let position = is_live.position(|is_live| Some(is_live) != was_live);
         // One entry may end a lease, and grant its id again.

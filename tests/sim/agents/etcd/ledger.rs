@@ -41,7 +41,7 @@ pub struct EtcdLedger {
 }
 
 /// The model must have the keys that `execution` has left.
-pub fn check_effect(model: &Model, request: &KvRequest, execution: &Execution<'_>, revision: i64) -> Verdict {
+pub fn check_effect(model: &Model, request: &KvRequest, execution: &Execution, revision: i64) -> Verdict {
     let stored = pairs_at(model, revision);
     let has_effect = execution.after == stored && !execution.lacks_key;
     ensure("etcd: a write has the effect that its request demands", has_effect, || {
@@ -90,7 +90,7 @@ impl EtcdLedger {
     }
 
     /// `execution` is the run that the answer describes. `None`: the request was certainly refused.
-    pub(super) fn on_reply(&mut self, request: &KvRequest, execution: Option<&Execution<'_>>) -> Verdict {
+    pub(super) fn on_reply(&mut self, request: &KvRequest, execution: Option<&Execution>) -> Verdict {
         for put in puts_of(request) {
             let Some(sent) = self.values.get_mut(&put.value) else { continue };
             sent.has_reply = true;

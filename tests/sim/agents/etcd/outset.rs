@@ -1,7 +1,5 @@
 //! The facts at the start of a call, and the checks of rights and headers that all calls and watches share.
 
-use raftkv_etcd::messages::etcdserverpb::ResponseHeader;
-
 use super::prelude::*;
 use crate::checkers::past::Route;
 use crate::checkers::rights;
@@ -59,9 +57,6 @@ impl Outset {
     }
 
     pub fn on_allowed(&self, checks: &Checks, request: &Request, revision: i64) -> Verdict {
-        if self.caller == UNLIMITED {
-            return Ok(());
-        }
         rights::on_allowed(&checks.model, self.acknowledged, self.caller, request, unsigned(revision))
     }
 

@@ -1,9 +1,7 @@
 //! The requests of etcd's agents except Watch, and their encoding.
 
-use prost::Message;
 use raftkv_etcd::messages::etcdserverpb::{
-    AuthenticateRequest, CompactionRequest, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest,
-    LeaseTimeToLiveRequest,
+    AuthenticateRequest, CompactionRequest, LeaseKeepAliveRequest, LeaseRevokeRequest,
 };
 use raftkv_etcd::messages::v3lockpb::{LockRequest, UnlockRequest};
 

@@ -4,14 +4,11 @@
 
 use std::cmp::Ordering;
 
-use raftkv_etcd::messages::etcdserverpb::compare::{CompareResult, CompareTarget};
+use raftkv_etcd::messages::etcdserverpb::compare::CompareResult;
 use raftkv_etcd::messages::etcdserverpb::range_request::{SortOrder, SortTarget};
 pub use raftkv_etcd::messages::etcdserverpb::request_op::Request as KvRequest;
 pub use raftkv_etcd::messages::etcdserverpb::response_op::Response as KvResponse;
-use raftkv_etcd::messages::etcdserverpb::{
-    Compare, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, RangeRequest, RangeResponse, RequestOp,
-    ResponseHeader, ResponseOp, TxnRequest, TxnResponse,
-};
+use raftkv_etcd::messages::etcdserverpb::{DeleteRangeResponse, PutResponse, ResponseOp, TxnResponse};
 
 use super::prelude::*;
 use crate::model::is_in;
@@ -105,8 +102,8 @@ pub fn is_serializable(request: &KvRequest) -> bool {
 }
 
 /// One run of a request. It notes the possible reasons for a refusal, and goes on.
-pub struct Execution<'a> {
-    model: &'a Model,
+#[derive(Default)]
+pub struct Execution {
     /// The revision before the request.
     pub began: i64,
     before: Pairs,
@@ -120,22 +117,12 @@ pub struct Execution<'a> {
     pub lacks_key: bool,
 }
 
-impl<'a> Execution<'a> {
+impl Execution {
     /// The headers of the response have only their revisions, and that of a Txn is empty.
-    pub fn run(model: &'a Model, began: i64, request: &KvRequest) -> (Execution<'a>, KvResponse) {
+    pub fn run(model: &Model, began: i64, request: &KvRequest) -> (Execution, KvResponse) {
         let before = pairs_at(model, began);
-        let mut execution = Execution {
-            model,
-            began,
-            after: before.clone(),
-            before,
-            changed: Vec::new(),
-            values: Vec::new(),
-            needed_leases: Vec::new(),
-            needed_revisions: Vec::new(),
-            lacks_key: false,
-        };
-        let response = execution.perform(request);
+        let mut execution = Execution { began, after: before.clone(), before, ..Execution::default() };
+        let response = execution.perform(model, request);
         (execution, response)
     }
 
@@ -147,21 +134,21 @@ impl<'a> Execution<'a> {
         Some(ResponseHeader { revision: self.revision(), ..ResponseHeader::default() })
     }
 
-    fn perform(&mut self, request: &KvRequest) -> KvResponse {
+    fn perform(&mut self, model: &Model, request: &KvRequest) -> KvResponse {
         match request {
-            KvRequest::RequestRange(range) => KvResponse::ResponseRange(self.range(range)),
+            KvRequest::RequestRange(range) => KvResponse::ResponseRange(self.range(model, range)),
             KvRequest::RequestPut(put) => KvResponse::ResponsePut(self.put(put)),
             KvRequest::RequestDeleteRange(delete) => KvResponse::ResponseDeleteRange(self.delete(delete)),
-            KvRequest::RequestTxn(txn) => KvResponse::ResponseTxn(self.txn(txn)),
+            KvRequest::RequestTxn(txn) => KvResponse::ResponseTxn(self.txn(model, txn)),
         }
     }
 
-    fn range(&mut self, request: &RangeRequest) -> RangeResponse {
+    fn range(&mut self, model: &Model, request: &RangeRequest) -> RangeResponse {
         let named = (request.revision > 0).then_some(request.revision);
         self.needed_revisions.extend(named);
         // The copy lacks the filler's keys.
         let revision = named.or((request.key < FIRST_KEY).then_some(self.began));
-        let past = revision.map(|at| pairs_in(self.model, &key_range(&request.key, &request.range_end), at));
+        let past = revision.map(|at| pairs_in(model, &key_range(&request.key, &request.range_end), at));
         let mut kvs = select(past.as_ref().unwrap_or(&self.after), &request.key, &request.range_end);
         let count = kvs.len() as i64;
         let is_within = |revision, min, max| min <= revision && (max == 0 || revision <= max);
@@ -212,10 +199,10 @@ impl<'a> Execution<'a> {
     }
 
     /// Even a nested comparison sees the keys as they were before the whole request.
-    fn txn(&mut self, request: &TxnRequest) -> TxnResponse {
+    fn txn(&mut self, model: &Model, request: &TxnRequest) -> TxnResponse {
         let succeeded = request.compare.iter().all(|compare| holds(compare, &self.before));
         let branch = requests_in(if succeeded { &request.success } else { &request.failure });
-        let responses = branch.map(|inner| ResponseOp { response: Some(self.perform(inner)) }).collect();
+        let responses = branch.map(|inner| ResponseOp { response: Some(self.perform(model, inner)) }).collect();
         TxnResponse { header: Some(ResponseHeader::default()), succeeded, responses }
     }
 }

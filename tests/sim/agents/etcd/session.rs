@@ -77,10 +77,6 @@ impl EtcdSession {
         }
     }
 
-    pub fn note(&self, world: &mut World, kind: Kind, what: &dyn std::fmt::Debug) {
-        note(world, self.channel.conn, kind, what);
-    }
-
     pub fn call(&mut self, world: &mut World, request: EtcdRequest, timeout_ms: Option<u64>) {
         world.asked += 1;
         let mut outset = Outset::now(world, self.channel.conn, self.user.caller);
@@ -92,7 +88,7 @@ impl EtcdSession {
         }
         let (path, messages) = request.encode(&self.user);
         let stream = self.channel.call(world, path, &messages, timeout_ms);
-        self.note(world, Kind::Ask, &(stream, &request));
+        note(world, self.channel.conn, Kind::Ask, &(stream, &request));
         let mut promises = BTreeMap::new();
         if matches!(request, EtcdRequest::TimeToLive(_) | EtcdRequest::Leases) {
             let live = world.checks.model.latest.lifetimes.live_leases();
@@ -136,7 +132,7 @@ impl EtcdSession {
             }
             Received::End(result) => result,
         };
-        self.note(world, Kind::Answer, &(stream, &result, &call.messages));
+        note(world, self.channel.conn, Kind::Answer, &(stream, &result, &call.messages));
         if let Err(status) = &result {
             world.refused += 1;
             call.on_failure(world, status)?;

@@ -1,11 +1,7 @@
 //! Judges one stream of etcd's service Watch. Each watch gets exactly the model's changes, in whole revisions and in order.
 //! Progress never overtakes an event, and never goes back. An undisturbed node delivers events and progress in time.
 
-use raftkv_etcd::messages::etcdserverpb::watch_create_request::FilterType;
-use raftkv_etcd::messages::etcdserverpb::watch_request::RequestUnion;
-use raftkv_etcd::messages::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use raftkv_etcd::messages::mvccpb::Event;
-use raftkv_etcd::messages::mvccpb::event::EventType;
 
 use super::calls::{HIDDEN, REFUSAL};
 use super::prelude::*;

@@ -1,12 +1,5 @@
 //! Draws the requests of etcd's agents. It looks at the model, so that comparisons and revisions often lie at an edge.
 
-use raftkv_etcd::messages::etcdserverpb::compare::CompareTarget;
-use raftkv_etcd::messages::etcdserverpb::watch_create_request::FilterType;
-use raftkv_etcd::messages::etcdserverpb::{
-    Compare, DeleteRangeRequest, LeaseGrantRequest, LeaseTimeToLiveRequest, PutRequest, RangeRequest, RequestOp,
-    TxnRequest, WatchCreateRequest,
-};
-
 use super::locks::queue_at;
 use super::prelude::*;
 use super::semantics::{FIRST_KEY, NO_END, has_duplicate_key, pair_at};

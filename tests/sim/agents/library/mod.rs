@@ -28,7 +28,6 @@ pub type Program = fn(&mut Client) -> Result<(), Error>;
 
 pub struct Process {
     program: Program,
-    who: usize,
     /// The main thread comes first. A dead process has no thread.
     threads: Vec<SimThread>,
     stalled_until: Time,
@@ -151,7 +150,7 @@ impl Process {
     pub fn new(who: usize, program: Program) -> Process {
         let spawn = |main| with_process(|_, state| state.spawned.push(SimThread::new(main)));
         Scheduler { spawn, park, unpark_all }.install();
-        Process { program, who, threads: Vec::new(), stalled_until: 0, state: ProcessContext::default() }
+        Process { program, threads: Vec::new(), stalled_until: 0, state: ProcessContext { who, ..Default::default() } }
     }
 
     fn run(&mut self, world: &mut World) -> Verdict {
@@ -166,7 +165,7 @@ impl Process {
             self.stalled_until = world.now + world.plan.agent_idle_pause;
         }
         if world.now < self.stalled_until {
-            world.set_timer(Timer::Agent(self.who), self.stalled_until - world.now);
+            world.set_timer(Timer::Agent(self.state.who), self.stalled_until - world.now);
             return Ok(());
         }
         self.run_threads(world);
@@ -174,7 +173,7 @@ impl Process {
             self.kill(world);
         } else {
             self.threads.retain(|thread| !thread.has_ended());
-            world.set_timer(Timer::Agent(self.who), self.state.wake_at - world.now);
+            world.set_timer(Timer::Agent(self.state.who), self.state.wake_at - world.now);
         }
         self.state.violation.take().map_or(Ok(()), Err)
     }
@@ -197,7 +196,7 @@ impl Process {
         self.threads.clear();
         self.state.sockets.close_all(world);
         let pause = world.random.below(4 * SECOND);
-        world.set_timer(Timer::Agent(self.who), pause);
+        world.set_timer(Timer::Agent(self.state.who), pause);
     }
 }
 
@@ -207,12 +206,12 @@ impl EventHandler for Process {
             return Ok(());
         }
         if !world.has_its_users() {
-            world.set_timer(Timer::Agent(self.who), world.plan.agent_idle_pause);
+            world.set_timer(Timer::Agent(self.state.who), world.plan.agent_idle_pause);
             return Ok(());
         }
         if self.threads.is_empty() {
             let program = self.program;
-            self.state = ProcessContext { who: self.who, ..ProcessContext::default() };
+            self.state = ProcessContext { who: self.state.who, ..ProcessContext::default() };
             self.threads.push(SimThread::new(move || main_thread(program)));
         }
         self.run(world)
