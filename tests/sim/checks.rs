@@ -10,8 +10,8 @@ use crate::agents::EtcdLedger;
 use crate::checkers::durable::term_at;
 use crate::checkers::transactions::{CommitPosition, Effect, Transactions};
 use crate::checkers::{
-    audit, commit, contents, durable, early, holders, keep_alives, late, leaders, levels, linear, locks, matching,
-    members, past, refusals, replies, restarts, retention, rights, scripts, state,
+    audit, commit, contents, durable, early, holders, keep_alives, late, leaders, levels, linear, locks, log_order,
+    matching, members, past, refusals, replies, restarts, retention, rights, scripts, state,
 };
 use crate::prelude::*;
 
@@ -35,6 +35,7 @@ pub struct Checks {
     /// The store after all committed entries.
     pub model: Model,
     pub replies: replies::Replies,
+    pub log_order: log_order::LogOrder,
     pub restarts: restarts::Restarts,
     pub transactions: Transactions,
     pub scripts: scripts::Scripts,
@@ -195,6 +196,9 @@ impl Checks {
             }
             None => self.run_request(caller, command, position)?,
         };
+        if self.model.revision() > before {
+            self.log_order.on_effect(position.index, command)?;
+        }
         root.into_iter().for_each(|root| self.keep_alives.on_routine(root));
         if let Some(Instruction::Trim(oldest)) = root {
             retention::check_client_trim(&self.model, *oldest)?;

@@ -1,6 +1,5 @@
 //! The clock of a node. It has its own rate, jumps forward at times, and never goes back.
 
-use crate::nemesis::DRIFT_PPM;
 use crate::prelude::*;
 
 const MILLION: i64 = 1_000_000;

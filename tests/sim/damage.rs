@@ -17,7 +17,6 @@ use crate::disk::{Location, holds_acknowledged_data, reliable_copy};
 use crate::node::log_terms;
 use crate::plan::Damages;
 use crate::prelude::*;
-use crate::rejoins::Standing;
 
 /// The entries that a start on a disk would find.
 type Held = BTreeSet<(LogIndex, Term)>;

@@ -105,6 +105,9 @@ faults! {
     StateRepaired "wrong value in memory replaced by the right one",
     StateSpoiled "value that changed in memory found by a snapshot",
     Silence "silent phase",
+    Storm "storm of pipelines and faults",
+    GreedyDenied "request in a pipeline denied",
+    IdleChecked "idle nodes compared with fresh ones",
     OldImage "node started on an old image of its disk",
     TwoHistories "node restarted after it had met a second history",
     Drilled "drill completed",
@@ -239,19 +242,6 @@ impl Tally {
         for (own, other) in self.0.iter_mut().zip(&other.0) {
             *own += other;
         }
-    }
-
-    /// The changes of the members, and how many of them changed the voters.
-    pub fn changes(&self) -> (u64, u64) {
-        let sum = |some: &[Fault]| some.iter().map(|fault| self.0[*fault as usize]).sum::<u64>();
-        let of_voters = sum(&[Fault::VoterAdded, Fault::VoterReplaced, Fault::VoterDemoted, Fault::VoterRemoved]);
-        (sum(&[Fault::LearnerAdded, Fault::LearnerRemoved]) + of_voters, of_voters)
-    }
-
-    /// The lost volumes, the rejoins of voters, and the directories that have returned.
-    pub fn rejoins(&self) -> (u64, u64, u64) {
-        let returns = self.0[Fault::ReturnedSeated as usize..=Fault::ReturnedUnnamed as usize].iter().sum();
-        (self.0[Fault::VolumeLost as usize], self.0[Fault::VoterRejoined as usize], returns)
     }
 
     pub fn never(&self) -> Vec<Fault> {

@@ -8,12 +8,9 @@ use crate::prelude::*;
 
 macro_rules! features {
     ($($name:ident: $($sign:ident)|+,)*) => {
-        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum Feature { $($name,)* }
+        listed_enum! { pub enum Feature { $($name,)* } }
 
         impl Feature {
-            pub const ALL: &[Feature] = &[$(Feature::$name,)*];
-
             /// Each of these events shows that the feature has acted.
             fn signs(self) -> &'static [Fault] {
                 match self { $(Feature::$name => &[$(Fault::$sign),+],)* }
@@ -136,10 +133,9 @@ impl PairCounts {
 
     fn rarest_first(&self) -> Vec<(u64, Feature, Feature)> {
         let mut pairs = Vec::new();
-        for (position, one) in Feature::ALL.iter().enumerate() {
-            for other in &Feature::ALL[position + 1..] {
-                pairs.push((self.counts[*one as usize][*other as usize], *one, *other));
-            }
+        for (position, one) in Feature::ALL.into_iter().enumerate() {
+            let others = Feature::ALL.into_iter().skip(position + 1);
+            pairs.extend(others.map(|other| (self.counts[one as usize][other as usize], one, other)));
         }
         pairs.sort_by_key(|(seeds, ..)| *seeds);
         pairs
@@ -155,7 +151,7 @@ impl fmt::Display for PairCounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "seeds in which a feature has acted:")?;
         for feature in Feature::ALL {
-            writeln!(f, "  {:>10}  {feature:?}", self.counts[*feature as usize][*feature as usize])?;
+            writeln!(f, "  {:>10}  {feature:?}", self.counts[feature as usize][feature as usize])?;
         }
         writeln!(f, "the rarest pairs:")?;
         for (seeds, one, other) in self.rarest_first().into_iter().take(PAIRS_SHOWN) {

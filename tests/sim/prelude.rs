@@ -16,7 +16,10 @@ pub use raftkv_base::{
     SessionId, Term,
 };
 pub use raftkv_replica::Replica;
+pub use raftkv_workers::background::BackgroundEvent;
+pub use raftkv_workers::consensus::ConsensusEvent;
 
+pub use crate::agents::FIRST_AGENT;
 pub use crate::chance::Chance;
 pub use crate::checkers::members::is_quorum;
 pub use crate::checkers::replies::revision_of;
@@ -30,10 +33,12 @@ pub use crate::features::Feature;
 pub use crate::keys::{BULK_PREFIX, SHARED_KEYS, UNREAD};
 pub use crate::model::lifetimes::Mortal;
 pub use crate::model::{Answer, Model, State, range_of_prefix};
+pub use crate::nemesis::DRIFT_PPM;
 pub use crate::network::ProcessId;
 pub use crate::node::{Actor, Node, ProcessState};
 pub use crate::operator::slot_of;
 pub use crate::plan::{MICRO, MILLI, NEVER, Nemesis, Plan, SECOND};
+pub use crate::rejoins::Standing;
 pub(crate) use crate::trace::{Kind, note};
 pub use crate::workload::Workload;
 pub use crate::world::{Event, Phase, ProcessEvent, Time, Timer, World};

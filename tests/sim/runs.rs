@@ -212,10 +212,6 @@ fn report(total: &Total, elapsed: Duration, load: Load, is_test: bool) -> ExitCo
     if total.seeds >= SEEDS_FOR_LIMITS {
         println!("lowered limits that have changed no run: {:?}", total.unreached_limits);
     }
-    let (changes, of_voters) = total.tally.changes();
-    println!("{changes} changes of the members, {of_voters} of them change the voters");
-    let (lost, rejoins, returns) = total.tally.rejoins();
-    println!("{lost} volumes lost, {rejoins} rejoins of voters, {returns} directories returned");
     let (cores, elapsed_s, spent_s) = (cores(), elapsed.as_secs_f64(), processor_seconds());
     print!("{elapsed_s:.1} s on {cores} cores: {:.0} times real time; ", simulated_s / elapsed_s);
     // Processor time gives the same figure on a machine that is busy with other work.

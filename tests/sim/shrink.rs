@@ -120,14 +120,6 @@ pub fn shrink(plan: &Plan, still_fails: impl Fn(&Cuts) -> bool) -> Cuts {
             cuts.without.pop();
         }
     }
-    let mut clients = plan.clients;
-    while clients > 1 {
-        clients /= 2;
-        let fewer = Cuts { clients: Some(clients), ..cuts.clone() };
-        if !still_fails(&fewer) {
-            break;
-        }
-        cuts = fewer;
-    }
-    cuts
+    let halves = (1..=plan.clients.ilog2()).map(|times| Cuts { clients: Some(plan.clients >> times), ..cuts.clone() });
+    halves.take_while(still_fails).last().unwrap_or(cuts)
 }

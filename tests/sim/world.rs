@@ -18,7 +18,7 @@ use crate::drills::Course;
 use crate::faults::Tally;
 use crate::healing::HealingState;
 use crate::liveness::Liveness;
-use crate::nemesis::FaultEnd;
+use crate::nemesis::{FaultEnd, StormEvent};
 use crate::network::{Network, NetworkEvent};
 use crate::operator::Operator;
 use crate::plan::Load;
@@ -38,6 +38,7 @@ pub enum Event {
     Timer(Timer, u64),
     Network(NetworkEvent),
     GreedyBurst(Burst),
+    Storm(StormEvent),
     /// Looks at the availability of the cluster.
     Sample,
     Nemesis,
@@ -273,7 +274,10 @@ impl World {
             self.check_progress()?;
         }
         self.finish()?;
-        if self.plan.has_old_images { self.return_old_images() } else { Ok(()) }
+        if self.plan.has_old_images {
+            return self.return_old_images();
+        }
+        if self.liveness.unhealed.is_none() && self.random.one_in(3) { self.check_idle() } else { Ok(()) }
     }
 
     pub fn run_for(&mut self, time: Time) -> Verdict {
@@ -320,6 +324,7 @@ impl World {
             Event::Network(event) => self.on_network_event(event)?,
             Event::Recurring(nemesis) => self.on_recurring(nemesis),
             Event::GreedyBurst(burst) => self.on_greedy_burst(burst),
+            Event::Storm(event) => self.on_storm_event(event)?,
             Event::Sample => self.on_sample()?,
             Event::Nemesis => self.on_nemesis(),
             Event::Arrive(at) => self.on_arrive(at),

@@ -30,7 +30,7 @@ pub use polls::PollId;
 pub type Time = u64;
 
 /// A process, by its machine and its number on that machine.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ProcessId {
     pub at: usize,
     pub epoch: u32,

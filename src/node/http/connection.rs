@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use raftkv_api::{CloseReason, ReplyResult};
+use raftkv_base::guard::asserting;
 use raftkv_base::{Moment, lowered};
 use raftkv_http2::PREFACE;
 use raftkv_interthread::client_shares::ClientActivity;
@@ -41,9 +42,11 @@ pub struct HttpConnection {
     site: Arc<Site>,
     known_users: KnownUsers,
     parser: RequestParser,
+    /// An empty buffer has no allocation.
     input: BytesMut,
     has_input_ended: bool,
     state: HttpState,
+    /// It has an open request exactly in the state `Answering`.
     exchange: HttpExchange,
     /// The unpaused time at which the connection takes its next step, unless an event comes first.
     until: Moment,
@@ -60,7 +63,7 @@ pub struct HttpConnection {
     wants_body: bool,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum HttpState {
     Idle,
     Reading,
@@ -167,6 +170,11 @@ impl HttpConnection {
     }
 
     fn respond(&mut self, response: HttpResponse, out: &mut BytesMut, port: &PortState) {
+        debug_assert!(
+            (self.state == HttpState::Answering && !self.exchange.is_streaming()) || !asserting(),
+            "request {} gets a second response",
+            self.call
+        );
         let response = if self.is_last_request { response.with("Connection", "close") } else { response };
         response.write_head(out);
         out.extend(response.body.filter(|_| self.wants_body));
@@ -269,6 +277,23 @@ impl MultiplexedProtocol for HttpConnection {
         self.exchange.is_contending()
     }
 
+    #[cfg(feature = "mutants")]
+    fn check_invariants(&self) {
+        self.known_users.check_invariants();
+        let capacity = self.input.capacity();
+        assert!(!self.input.is_empty() || capacity == 0, "an empty input keeps {capacity} bytes");
+        match self.state {
+            HttpState::Idle | HttpState::Reading => self.check_between_requests(),
+            HttpState::Answering => self.check_answering(),
+            HttpState::Finished | HttpState::Broken(_) => self.exchange.check_ended(),
+        }
+    }
+
+    #[cfg(feature = "mutants")]
+    fn check_idle(&self) {
+        self.site.check_idle();
+    }
+
     fn phase(&self) -> ConnectionPhase {
         match self.state {
             HttpState::Idle if self.input.is_empty() => ConnectionPhase::Idle { since: self.answered_at },
@@ -277,5 +302,28 @@ impl MultiplexedProtocol for HttpConnection {
             _ if self.exchange.has_watch() => ConnectionPhase::LongLived,
             _ => ConnectionPhase::Working,
         }
+    }
+}
+
+#[cfg(feature = "mutants")]
+impl HttpConnection {
+    fn check_between_requests(&self) {
+        let (state, call) = (self.state, self.call);
+        self.parser.check_invariants(&self.input);
+        self.exchange.check_unused();
+        assert!(!self.is_last_request, "a connection is {state:?} after its last request {call}");
+        assert!(!self.parser.owes_continue, "the client waits for the status 100 after request {call}");
+        assert!(state == HttpState::Reading || !self.parser.has_begun(), "an idle connection has {:?}", self.parser);
+        let has_unseen_input = self.has_input_ended || (state == HttpState::Idle && !self.input.is_empty());
+        assert!(self.has_work() || !has_unseen_input, "a connection is {state:?}, and overlooks its input");
+    }
+
+    fn check_answering(&self) {
+        let call = self.call;
+        self.parser.check_invariants(&self.input);
+        self.exchange.check_open(&self.site);
+        assert!(call > 0 && !self.parser.has_begun(), "request {call} is answered beside {:?}", self.parser);
+        assert!(self.has_work() || !self.exchange.can_step(), "request {call} can continue, and gets no step");
+        assert!(self.wakes_at().is_some(), "request {call} has no deadline");
     }
 }

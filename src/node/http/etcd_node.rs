@@ -339,3 +339,12 @@ impl CallHost for EtcdNode<'_, '_> {
         self.context.shared().served.may_bypass_consensus(caller, needs)
     }
 }
+
+#[cfg(feature = "mutants")]
+impl KnownUsers {
+    pub fn check_invariants(&self) {
+        if let Some(KnownToken { claim: None, live_s, .. }) = &self.of_last_token {
+            assert_eq!(*live_s, None, "a permanent token was renewed");
+        }
+    }
+}

@@ -25,6 +25,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use raftkv_api::{CapacityLimit, Error, ErrorCode, ReplyResult, Request};
 use raftkv_base::Moment;
+use raftkv_base::guard::asserting;
 use raftkv_base::lowered;
 use raftkv_interthread::events::result_cost_bytes;
 use raftkv_interthread::memory_shares::{MODERATE_BYTES, SMALL_REPLY_BYTES};
@@ -60,9 +61,10 @@ pub struct HttpExchange {
     /// The request is a watch. It counts as long-lived as soon as it arrives, so that a burst of watches can't exceed
     /// their limit.
     has_watch: bool,
-    /// The memory that is reserved for the answer to the write in progress.
+    /// The memory that is reserved for the answer to the write in progress. It is a part of the port's sum, and is 0 unless the
+    /// state is asking or answered.
     reserved_reply_bytes: usize,
-    /// A copy of the read in progress, in case its answer finds no memory.
+    /// A copy of the read in progress, in case its answer finds no memory. Only the states asking and answered have one.
     read: Option<Request>,
     /// The size of the dropped answer to the read in progress. It counts against the budget, so that not all deferred reads
     /// start at once.
@@ -146,6 +148,10 @@ impl HttpExchange {
         out: &mut dyn ResponseSink,
         node: &mut EtcdNode<'_, '_>,
     ) -> HttpProgress {
+        debug_assert!(
+            (matches!(self.state, ExchangeState::Idle) && !self.is_streaming) || !asserting(),
+            "a request begins before the previous answer is complete"
+        );
         let context = &mut *node.context;
         let caller = if context.port.lacks_certificate { ClientTrust::Untrusted } else { ClientTrust::Trusted };
         let handled = request.and_then(|request| {
@@ -265,6 +271,10 @@ impl HttpExchange {
                 HttpProgress::Responds(response)
             }
             HttpStep::Stream { head, part, next } => {
+                debug_assert!(
+                    head.is_some() != self.is_streaming || !asserting(),
+                    "exactly the first part of a streamed answer must have a head"
+                );
                 if let Some(head) = head {
                     out.begin(*head);
                 }
@@ -316,6 +326,11 @@ impl HttpExchange {
             let why = "requests and unread answers take the memory of the HTTP port; try again";
             return self.take_answer(Err(Error::new(ErrorCode::Busy, why)), then);
         }
+        debug_assert!(
+            self.reserved_reply_bytes == 0 || !asserting(),
+            "the previous request still reserves {} bytes",
+            self.reserved_reply_bytes
+        );
         self.reserved_reply_bytes = wanted_bytes;
         site.reserved_reply_bytes.fetch_add(wanted_bytes, Relaxed);
         self.until = now + site.node_timeout + request.describe().wait().unwrap_or_default();
@@ -381,5 +396,61 @@ impl HttpExchange {
             HttpProgress::Responds(_) | HttpProgress::Streamed | HttpProgress::Aborted => self.forget_request(),
         }
         progress
+    }
+}
+
+#[cfg(feature = "mutants")]
+impl HttpExchange {
+    /// Whether the next step waits for no event.
+    pub fn can_step(&self) -> bool {
+        matches!(self.state, ExchangeState::Performing(_) | ExchangeState::Answered(..))
+    }
+
+    pub fn awaits_memory(&self) -> bool {
+        matches!(self.state, ExchangeState::AwaitingMemory(..) | ExchangeState::Deferred { .. })
+    }
+
+    /// Panics unless a request is in progress, and its invariants hold.
+    pub fn check_open(&self, site: &Site) {
+        self.user.check_invariants();
+        let (reserved_bytes, port_bytes) = (self.reserved_reply_bytes, site.reserved_reply_bytes.load(Relaxed));
+        assert!(reserved_bytes <= port_bytes, "an answer reserves {reserved_bytes} bytes, and its port {port_bytes}");
+        match &self.state {
+            ExchangeState::Idle => panic!("a client waits for an idle exchange"),
+            ExchangeState::Asking { .. } | ExchangeState::Answered(..) => {}
+            ExchangeState::AwaitingMemory(..) | ExchangeState::Deferred { .. } => self.check_asks_nothing(),
+            ExchangeState::Performing(_) => {
+                self.check_asks_nothing();
+                assert!(self.is_streaming, "an exchange holds back the first step of its handler");
+            }
+            ExchangeState::Calling(call) => {
+                self.check_asks_nothing();
+                call.check_invariants();
+                assert_eq!(self.is_streaming, call.is_streaming(), "an exchange and its call differ in streaming");
+                assert_eq!(self.has_watch, call.is_long_lived(), "an exchange and its call differ in their lifetime");
+            }
+        }
+    }
+
+    /// Panics if the request is still in progress, or holds a part of the port's memory.
+    pub fn check_ended(&self) {
+        assert!(matches!(self.state, ExchangeState::Idle), "a request is in progress after the end of its answer");
+        assert_eq!(self.reserved_reply_bytes, 0, "an ended request reserves memory");
+    }
+
+    /// Panics if an earlier request has left anything that would affect the next request.
+    pub fn check_unused(&self) {
+        self.check_ended();
+        self.check_asks_nothing();
+        self.user.check_between_requests();
+        assert_eq!((self.head_bytes, self.request_bytes), (0, 0), "an answered request keeps its head or its body");
+        assert_eq!((self.has_watch, self.is_streaming), (false, false), "an answered request is a watch or a stream");
+        assert_eq!(self.allowed_origin, None, "an origin could read the next answer");
+    }
+
+    fn check_asks_nothing(&self) {
+        assert_eq!(self.reserved_reply_bytes, 0, "memory is reserved without a request to the node");
+        assert_eq!(self.expected_reply_bytes, 0, "an answer is expected without a request to the node");
+        assert!(self.read.is_none(), "the copy of an answered read is kept");
     }
 }

@@ -22,7 +22,7 @@ use super::{gateway, token};
 pub struct HttpUser {
     user: RequestUser,
     login: LoginState,
-    /// The open request is that of [`HttpUser::after_prefixes`].
+    /// The open request is that of [`HttpUser::after_prefixes`]. Only a certificate without a user waits for it.
     awaits_home: bool,
 }
 
@@ -357,6 +357,23 @@ pub fn after_login(login: HeaderLogin, handled: Handled) -> Handled {
 
 fn log_in(credentials: Credentials, then: Handled) -> Handled {
     ask(Request::Login(Box::new(credentials)), |answer, _| answer.map_err(Into::into).and(then))
+}
+
+#[cfg(feature = "mutants")]
+impl HttpUser {
+    pub fn check_invariants(&self) {
+        let has_unmatched_certificate = matches!(self.user, RequestUser::Anonymous(Some(_)));
+        assert!(has_unmatched_certificate || !self.awaits_home, "{:?} waits for a home", self.caller());
+        let is_from_token = matches!(self.user, RequestUser::Named { expires_s: Some(_), .. });
+        let may_be_from_token =
+            matches!(self.login, LoginState::Unknown | LoginState::Known(LoginKey { header: Some(_), .. }));
+        assert!(may_be_from_token || !is_from_token, "{:?} would pass to a request without its token", self.caller());
+    }
+
+    pub fn check_between_requests(&self) {
+        self.check_invariants();
+        assert!(!self.awaits_home, "the next answer would be taken for the prefixes");
+    }
 }
 
 #[cfg(test)]

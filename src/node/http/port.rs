@@ -150,3 +150,14 @@ pub fn serve(settings: HttpSettings, node: &mut Node) -> Result<(), NodeError> {
     let open = Arc::new(move |listener: usize, now| open_connection(&sites[listener], now));
     node.serve_multiplexed(MultiplexedSettings { listeners, limits, connection_sizing, counters: own_counters, open })
 }
+
+#[cfg(feature = "mutants")]
+impl Site {
+    /// Panics if a closed connection has left its part in a shared sum. No loop of the port may have a client.
+    pub(crate) fn check_idle(&self) {
+        let reply_bytes = self.reserved_reply_bytes.load(std::sync::atomic::Ordering::Relaxed);
+        assert_eq!(reply_bytes, 0, "an idle port reserves memory for answers");
+        assert_eq!(self.wide_window_bytes.get(), 0, "an idle port offers wide windows");
+        assert_eq!(self.shared.memory.reserved_bytes.get(), 0, "an idle port reserves memory for uploads");
+    }
+}

@@ -278,3 +278,19 @@ fn take_chunks(input: &mut BytesMut, body: &mut BytesMut) -> Result<bool, HttpEr
         input.advance(end + 2);
     }
 }
+
+#[cfg(feature = "mutants")]
+impl RequestParser {
+    /// Holds until the first error.
+    pub(crate) fn check_invariants(&self, input: &[u8]) {
+        let scanned = self.scanned;
+        let seeks_empty_line = matches!(self.begun, None | Some((_, BodyLength::Trailers)));
+        let scanned_max = if seeks_empty_line { input.len().min(HTTP_HEAD_BYTES_MAX - 1) } else { 0 };
+        assert!(scanned <= scanned_max, "the parser has scanned {scanned} bytes, and at most {scanned_max} count");
+        assert!(self.has_begun() || !self.owes_continue, "the status 100 is owed without a request");
+        if let Some((request, _)) = &self.begun {
+            let body_bytes = request.body.len().max(self.awaited_body_bytes().unwrap_or(0));
+            assert!(body_bytes <= HTTP_BODY_BYTES_MAX, "the parser takes a body of {body_bytes} bytes");
+        }
+    }
+}

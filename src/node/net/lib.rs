@@ -48,6 +48,9 @@
 //! have separate limits, so they never wait for clients. The send queue for each peer is bounded, and so are the
 //! received messages that wait for consensus.
 //!
+//! The comments of the components' fields state the invariants that hold between two turns. The simulator and the unit tests assert
+//! them after each turn with `Net::check_invariants`, which a normal build leaves out.
+//!
 //! **Not done here.** A loop repeats no request, and drops the reply for a closed connection. A loop checks
 //! certificates only if TLS is on. Without TLS, any program can connect as a client or as a peer. A loop does not
 //! define permissions: while authentication is on, they follow from the cluster's users and roles. A listing in the

@@ -20,7 +20,7 @@ pub struct Roster {
     pub known: KnownMembers,
     /// An empty URL stands for a node without an HTTP port.
     pub http_urls: BTreeMap<NodeId, String>,
-    /// The peers whose last link had no TLS.
+    /// The peers whose last link had no TLS. Each of them is in `http_urls` too.
     pub plain_links: BTreeSet<NodeId>,
     pub peer_counters: BTreeMap<NodeId, Arc<PeerCounters>>,
 }
@@ -62,5 +62,17 @@ impl SharedRoster {
         let mut roster = self.roster.lock();
         change(Arc::make_mut(&mut roster));
         self.cluster.store(roster.known.members.cluster.0 as u64, Ordering::Relaxed);
+    }
+}
+
+#[cfg(any(test, feature = "mutants"))]
+impl SharedRoster {
+    /// Only the loop that writes the roster may call this.
+    pub(super) fn check_invariants(&self) {
+        let roster = self.get();
+        assert_eq!(self.short_cluster_id(), roster.known.members.cluster.0 as u64, "the short cluster id is outdated");
+        for node in roster.plain_links.iter().chain(&self.own) {
+            assert!(roster.http_urls.contains_key(node), "the roster lacks node {node}: {:?}", roster.http_urls);
+        }
     }
 }

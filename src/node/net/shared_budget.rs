@@ -24,6 +24,7 @@ struct Claims(AtomicUsize);
 #[derive(Clone, Debug)]
 pub struct BudgetShare {
     all: Arc<Claims>,
+    /// This loop's part of `all`. After a turn, it exceeds the loop's use by two margins at most.
     own: usize,
     margin: usize,
 }
@@ -41,6 +42,21 @@ impl BudgetShare {
             self.own = claim;
         }
         self.all.0.load(Ordering::Relaxed) - self.own
+    }
+}
+
+#[cfg(any(test, feature = "mutants"))]
+impl BudgetShare {
+    /// The claim of this loop, and the sum of the claims of all loops.
+    pub(crate) fn claims(&self) -> (usize, usize) {
+        (self.own, self.all.0.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn check_invariants(&self, used: usize) {
+        assert!(
+            (used..=used + 2 * self.margin).contains(&self.own),
+            "the claim does not fit a use of {used}: {self:?}"
+        );
     }
 }
 

@@ -62,6 +62,7 @@ impl<T> Slot<T> {
 pub struct Slots<Id, T> {
     id: PhantomData<Id>,
     slots: Vec<Slot<T>>,
+    /// Names each slot without a value once.
     free: Vec<u32>,
 }
 
@@ -113,6 +114,23 @@ impl<Id: SlotId, T> Slots<Id, T> {
     pub fn ids(&self) -> Vec<Id> {
         let id = |(slot, entry): (u32, &Slot<T>)| entry.value.is_some().then_some(Id::new(slot, entry.generation));
         (0..).zip(&self.slots).filter_map(id).collect()
+    }
+}
+
+#[cfg(any(test, feature = "mutants"))]
+impl<Id: SlotId, T> Slots<Id, T> {
+    /// Unlike [`Slots::ids`], this allocates nothing.
+    pub fn entries(&self) -> impl Iterator<Item = (Id, &T)> {
+        (0..)
+            .zip(&self.slots)
+            .filter_map(|(slot, entry)| Some((Id::new(slot, entry.generation), entry.value.as_ref()?)))
+    }
+
+    pub fn check_invariants(&self) {
+        assert_eq!(self.free.len(), self.slots.len() - self.entries().count(), "the number of free slots");
+        for slot in &self.free {
+            assert!(self.slots[*slot as usize].value.is_none(), "the free slot {slot} has a value");
+        }
     }
 }
 

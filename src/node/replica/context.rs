@@ -29,6 +29,8 @@ pub struct TurnContext {
     /// Only `control_flow` applies entries to this state.
     pub state: StateMachine,
     pub time: ClusterTime,
+    #[cfg(any(test, feature = "mutants"))]
+    pub ledger: crate::ledger::RequestLedger,
 }
 
 impl TurnContext {

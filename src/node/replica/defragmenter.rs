@@ -47,6 +47,7 @@ const TIGHT_HOLES_PERCENT: u64 = 3;
 
 #[derive(Debug, Default)]
 pub struct Defragmenter {
+    /// It is `Watching` until `explained_bytes` is known.
     stage: DefragmenterStage,
     /// `None`: the node has not seen its memory yet.
     explained_bytes: Option<u64>,
@@ -155,6 +156,21 @@ impl Defragmenter {
     pub fn percent_done(&self, state: &StateMachine) -> Option<u32> {
         let DefragmenterStage::Moving { pass, .. } = &self.stage else { return None };
         Some(state.store().defragmented_percent(pass))
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &TurnContext) {
+        match self.stage {
+            DefragmenterStage::Watching => return,
+            DefragmenterStage::Settling { until } | DefragmenterStage::Returning { until } => {
+                turn.check_within("the wait for the allocator", until, RETURN_DELAY)
+            }
+            DefragmenterStage::Moving { step_at: Some(at), .. } => {
+                turn.check_within("the pause of a defragmentation", at, SLOWED_STEP_INTERVAL)
+            }
+            DefragmenterStage::Moving { step_at: None, .. } => {}
+        }
+        assert!(self.explained_bytes.is_some(), "{:?} has begun without a sample of the memory", self.stage);
     }
 }
 

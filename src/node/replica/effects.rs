@@ -114,6 +114,9 @@ pub struct Effects {
     pub script_job: Option<ScriptJob>,
     /// The results for [`Recipient::Script`], by number. The same turn takes them out again.
     pub(crate) script_outcomes: Vec<(u64, ReplyResult)>,
+    /// The replies that the ledger has not seen yet. The same turn takes them out again.
+    #[cfg(any(test, feature = "mutants"))]
+    pub(crate) built_replies: Vec<crate::ledger::BuiltReply>,
     pub audit: Vec<AuditEvent>,
     /// The state for a snapshot.
     pub frozen: Option<FrozenState>,
@@ -143,6 +146,8 @@ impl Effects {
     /// Every accepted request gets exactly one reply.
     pub fn reply(&mut self, recipient: Recipient, reply: Reply) {
         Step::ReplyBuilt.pass(format_args!("{recipient:?}"));
+        #[cfg(any(test, feature = "mutants"))]
+        self.built_replies.push(crate::ledger::BuiltReply::new(recipient, &reply));
         match recipient {
             // The caller adds the time at the end of the turn, if the node measures.
             Recipient::Client(origin, _) => self.net.push(ToNet::Reply { origin, reply, ready: Moment::ZERO }),

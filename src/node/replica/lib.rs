@@ -38,12 +38,15 @@
 //! | `jobs`, `log_pages` | the work that the replica gives to other threads |
 //! | `tick_plan` | the deadlines for which an idle replica wakes |
 //! | `limits` | the limits of this crate |
+//! | `ledger`, `checks` | the rules for each request, and shared assertions; only for tests and the simulator |
 //! | `testing`, `mutants` | support for tests; planted bugs |
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
 mod access;
 mod backups;
+#[cfg(any(test, feature = "mutants"))]
+mod checks;
 mod cluster;
 mod context;
 mod control_flow;
@@ -52,6 +55,8 @@ mod effects;
 mod forwarding;
 mod health;
 pub mod jobs;
+#[cfg(any(test, feature = "mutants"))]
+mod ledger;
 #[doc(hidden)]
 pub mod limits;
 pub mod log_pages;

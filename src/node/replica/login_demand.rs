@@ -131,6 +131,14 @@ impl LoginGate {
         let leads = turn.state.has_applied_own_entry(&turn.cluster);
         Some(Problem::AuthenticationPending { leads })
     }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &TurnContext) {
+        turn.check_own_entry("the last entry of the login gate", self.proposed);
+        if let Some((term, _)) = self.attempted {
+            assert!(term <= self.proposed.0, "the attempt of term {term} has proposed no entry: {:?}", self.proposed);
+        }
+    }
 }
 
 fn weakens_authentication(request: &Request) -> bool {

@@ -122,4 +122,20 @@ impl NodeRequests {
             effects.reply(recipient, reply);
         }
     }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &TurnContext, request_timeout: Duration) {
+        for (number, (_, deadline)) in &self.waiting {
+            assert!(*number <= self.last_number, "the number {number} of a waiting request will be used again");
+            turn.check_deadline("a request at the background thread", *deadline, request_timeout);
+        }
+        for (_, deadline) in self.of_members.values() {
+            turn.check_deadline("a question for a member", *deadline, REPLY_DEADLINE);
+        }
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn request_count(&self) -> usize {
+        self.waiting.len() + self.of_members.len()
+    }
 }

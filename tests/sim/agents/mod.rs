@@ -92,6 +92,11 @@ pub trait EventHandler {
 
     fn on_node_started(&mut self, _world: &mut World, _at: usize) {}
 
+    /// A fault is about to strike, so a pipeline would meet it.
+    fn on_gust(&mut self, _world: &mut World) -> Verdict {
+        Ok(())
+    }
+
     /// Whether the cluster has served the agent after the faults, if the agent demands that.
     fn is_content(&self) -> bool {
         true

@@ -255,6 +255,10 @@ impl EventHandler for RedisClient {
         Ok(())
     }
 
+    fn on_gust(&mut self, world: &mut World) -> Verdict {
+        self.on_wake(world)
+    }
+
     fn is_content(&self) -> bool {
         self.is_content
     }

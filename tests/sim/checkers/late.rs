@@ -10,7 +10,6 @@
 use super::steadiness::Steadiness;
 use crate::bounds::{EXPIRY_DELAY_MAX, STEADY_DELAY_MAX};
 use crate::model::lifetimes::{Countdown, CountdownState, GRACE_MAX_MS, Lifetimes};
-use crate::nemesis::DRIFT_PPM;
 use crate::prelude::*;
 
 const STAMP_INTERVAL_MIN: Time = 250 * MILLI;

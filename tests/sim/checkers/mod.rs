@@ -7,7 +7,7 @@
 //! |---|---|
 //! | consensus | `leaders`, `matching`, `completeness`, `commit`, `members`, `state`; `lease` for the leader lease |
 //! | storage | `durable`, `recovery`, `restarts`, `ends`, `backups`, `levels`, `retention`; `disk_record` knows the faults of a disk |
-//! | answers | `linear`, `replies`, `order`, `transactions`, `reads`, `scripts`, `past`, `watches` |
+//! | answers | `linear`, `replies`, `order`, `log_order`, `transactions`, `reads`, `scripts`, `past`, `watches` |
 //! | leases and TTLs | `early`, `late`, `keep_alives`, `holders`, `locks`; `steadiness` defines an undisturbed leader |
 //! | users | `rights`, `audit` |
 //! | the whole store | `contents` |
@@ -33,6 +33,7 @@ pub mod lease;
 pub mod levels;
 pub mod linear;
 pub mod locks;
+pub mod log_order;
 pub mod matching;
 pub mod members;
 pub mod memory;

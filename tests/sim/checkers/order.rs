@@ -8,7 +8,6 @@ const PROPERTY: &str = "order within a connection";
 #[derive(Clone, Debug, Default)]
 pub struct Order {
     revision: Revision,
-    last_was_write: bool,
 }
 
 impl Order {
@@ -24,15 +23,19 @@ impl Order {
         })
     }
 
+    /// A write without an answer has taken effect at `revision`, if at all. It was sent after the last answered request.
+    pub fn on_later_write(&self, revision: Option<Revision>) -> Verdict {
+        ensure(PROPERTY, revision.is_none_or(|revision| revision > self.revision), || {
+            format!("a request at revision {} precedes a write at {revision:?}", self.revision)
+        })
+    }
+
     /// The answer describes the state at `revision`. Each write has a revision of its own. A read's revision can't be
     /// older than that of an earlier write.
     pub fn on_revision(&mut self, revision: Revision, is_write: bool) -> Verdict {
         let holds = if is_write { revision > self.revision } else { revision >= self.revision };
         let before = std::mem::replace(&mut self.revision, revision);
-        let was_write = std::mem::replace(&mut self.last_was_write, is_write);
-        ensure(PROPERTY, holds, || {
-            let name = |is_write| if is_write { "write" } else { "read" };
-            format!("a {} at revision {revision} follows a {} at {before}", name(is_write), name(was_write))
-        })
+        let kind = if is_write { "write" } else { "read" };
+        ensure(PROPERTY, holds, || format!("a {kind} at revision {revision} follows a request at {before}"))
     }
 }

@@ -5,6 +5,7 @@
 
 use raftkv_api::access::{Credentials, Secret};
 
+use crate::client::greedy::GREEDY_USER;
 use crate::model::users::Users;
 use crate::prelude::*;
 
@@ -33,7 +34,7 @@ pub struct Logins {
 
 impl Logins {
     pub fn on_users(&mut self, users: &Users) {
-        for user in users.users.values().filter(|user| !user.is_root()) {
+        for (_, user) in users.users.iter().filter(|(name, user)| !user.is_root() && *name != GREEDY_USER) {
             for credential in user.credentials.values() {
                 self.callers.entry(credential.caller).or_insert_with(|| (credential.secret.clone(), user.home.clone()));
             }

@@ -204,6 +204,10 @@ impl World {
         self.conns[conn].flush();
     }
 
+    pub fn close_all_connections(&mut self) {
+        (0..self.conns.all.len() as u32).for_each(|conn| self.close_to_server(conn));
+    }
+
     pub fn serve_client_sockets(&mut self) -> Verdict {
         let mut events = Vec::new();
         self.conns.poller.wait(&mut events, None).unwrap();
@@ -261,11 +265,8 @@ impl World {
             let Some(end) = conn.end.as_ref().filter(|_| self.random.one_in(2)) else { continue };
             self.tally.count(Fault::ClientConnectionBroken);
             conn.dialed = None;
-            if self.random.one_in(2) {
-                kernel.reset(end.socket.descriptor())
-            } else {
-                kernel.lose(end.socket.descriptor())
-            }
+            let socket = end.socket.descriptor();
+            if self.random.one_in(2) { kernel.reset(socket) } else { kernel.lose(socket) }
         }
     }
 

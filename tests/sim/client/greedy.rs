@@ -4,15 +4,17 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use raftkv_api::access::{AccessChange, NewUser, Permission, Rule};
 use raftkv_api::{Applied, ReadBy};
 
-use crate::agents::FIRST_AGENT;
 use crate::checkers::order::Order;
 use crate::prelude::*;
 
 /// Its number among the owners of connections.
 pub const GREEDY_CLIENT: usize = FIRST_AGENT - 1;
 pub const GREEDY_ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2));
+/// Some of its connections belong to this user, whose rights change within storms. The model judges that user's writes.
+pub const GREEDY_USER: &str = "greedy";
 
 const KEY: Bytes = Bytes::from_static(b"greedy");
 const BURST_CONNECTIONS: usize = 24;
@@ -26,11 +28,20 @@ pub struct Burst {
     pub pipelines: u64,
     /// The time between two pipelines.
     pub interval: Time,
+    /// The burst opens no connection while the client has this many to the node.
+    pub connections: usize,
+}
+
+impl Burst {
+    pub fn wide(at: usize, pipelines: u64, interval: Time) -> Burst {
+        Burst { at, pipelines, interval, connections: BURST_CONNECTIONS }
+    }
 }
 
 #[derive(Default)]
 pub struct GreedyClient {
-    connections: BTreeMap<u32, GreedyConnection>,
+    /// It waits without a time limit, so a lost request keeps its connection open.
+    pub connections: BTreeMap<u32, GreedyConnection>,
     last_number: u64,
     /// Idle connections stay open until the last burst has ended.
     bursts: usize,
@@ -44,18 +55,11 @@ impl GreedyClient {
 }
 
 #[derive(Default)]
-struct GreedyConnection {
+pub struct GreedyConnection {
     /// Each with its number, and the highest revision that any client knew when it was sent.
     unanswered: VecDeque<(u64, Request, Revision)>,
     input: BytesMut,
     order: Order,
-}
-
-impl GreedyClient {
-    /// It waits without a time limit, so a lost request keeps its connection open.
-    pub fn open_connections(&self) -> usize {
-        self.connections.len()
-    }
 }
 
 impl World {
@@ -63,7 +67,7 @@ impl World {
     pub fn strike_with_burst(&mut self, at: usize) {
         let interval = [0, self.random.within(200 * MICRO, MILLI)][self.random.index(2)];
         let pipelines = if interval == 0 { BURST_CONNECTIONS as u64 } else { self.random.skewed(24, 200) };
-        self.begin_burst(Burst { at, pipelines, interval });
+        self.begin_burst(Burst::wide(at, pipelines, interval));
     }
 
     pub fn begin_burst(&mut self, burst: Burst) {
@@ -76,7 +80,7 @@ impl World {
             self.greedy.bursts -= 1;
             return self.close_idle_connections();
         }
-        self.send_pipeline(burst.at);
+        self.send_pipeline(burst);
         self.schedule(burst.interval, Event::GreedyBurst(Burst { pipelines: burst.pipelines - 1, ..burst }));
     }
 
@@ -87,44 +91,74 @@ impl World {
         }
     }
 
-    fn send_pipeline(&mut self, at: usize) {
+    /// The store refuses the first two changes, except at the first time.
+    pub fn change_rights_of_greedy_user(&mut self, at: usize) {
+        let (role, range) = (GREEDY_USER.to_string(), KeyRange::prefix(KEY));
+        let user = NewUser { name: GREEDY_USER.into(), roles: vec![role.clone()], ..NewUser::default() };
+        let rule = Rule { permission: self.random.pick(&Permission::ALL), range };
+        let changes = [
+            AccessChange::AddRole { role: role.clone() },
+            AccessChange::AddUser(user),
+            AccessChange::AddRule { role, rule },
+        ];
+        let conn = self.open_connection(GREEDY_CLIENT, at);
+        for change in changes {
+            let frame = self.queue_greedy_request(conn, Instruction::from(change).into());
+            self.send_to_server(conn, &frame);
+        }
+    }
+
+    fn send_pipeline(&mut self, Burst { at, connections, .. }: Burst) {
         let open = Vec::from_iter(self.greedy.connections.keys().copied().filter(|conn| self.conns[*conn].at == at));
-        let conn = if open.len() < BURST_CONNECTIONS {
-            self.open_connection(GREEDY_CLIENT, at)
-        } else {
+        let has_user = self.faults_are_on && self.checks.model.latest.users.users.contains_key(GREEDY_USER);
+        let conn = if open.len() >= connections {
             self.random.pick(&open)
+        } else if has_user && self.random.one_in(2) {
+            self.open_connection_as(GREEDY_CLIENT, at, Some(GREEDY_USER))
+        } else {
+            self.open_connection(GREEDY_CLIENT, at)
         };
-        let mut connection = self.greedy.connections.remove(&conn).unwrap_or_default();
         let requests = if self.faults_are_on { self.random.within(1, 4) } else { 1 };
         let mut out = BytesMut::new();
         for left in (0..requests).rev() {
-            self.greedy.last_number += 1;
-            let number = self.greedy.last_number;
-            let request = self.draw_greedy_request(number);
-            raftkv_wire::encode_request(number, &request, ReadBy::Any.if_not_leading(&request), &mut out);
-            connection.unanswered.push_back((number, request, self.checks.linear.floor()));
+            let request = self.draw_greedy_request();
+            out.unsplit(self.queue_greedy_request(conn, request));
             if left == 0 || self.random.one_in(3) {
                 self.send_to_server(conn, &out.split());
             }
         }
         if self.faults_are_on && self.random.one_in(8) {
+            self.greedy.connections.remove(&conn);
             self.close_to_server(conn);
-        } else {
-            self.greedy.connections.insert(conn, connection);
         }
     }
 
-    fn draw_greedy_request(&mut self, number: u64) -> Request {
-        match self.random.below(8) {
+    /// Returns the frame.
+    fn queue_greedy_request(&mut self, conn: u32, request: Request) -> BytesMut {
+        self.greedy.last_number += 1;
+        let (number, mut frame) = (self.greedy.last_number, BytesMut::new());
+        let read_by = self.random.pick(&[ReadBy::Any, ReadBy::Any, ReadBy::Leader]);
+        raftkv_wire::encode_request(number, &request, read_by.if_not_leading(&request), &mut frame);
+        if !matches!(request, Request::Write(_)) {
+            self.checks.transactions.on_sent(UNLIMITED, &request);
+        }
+        let floor = self.checks.linear.floor();
+        self.greedy.connections.entry(conn).or_default().unanswered.push_back((number, request, floor));
+        frame
+    }
+
+    /// Each kind of request takes another way through a node.
+    fn draw_greedy_request(&mut self) -> Request {
+        let put = Operation::Put { key: KEY, value: format!("g{}.", self.greedy.last_number).into() };
+        match self.random.below(16) {
             // No limit on the data refuses a delete.
             _ if !self.faults_are_on => Request::Write(Operation::Delete { key: KEY }),
-            0 if self.plan.has_expiry() => {
-                let keep_alive = Request::Lease(LeaseCommand::Keep(UNKNOWN_LEASE));
-                self.checks.transactions.on_sent(UNLIMITED, &keep_alive);
-                keep_alive
-            }
-            1..3 => Request::Get { key: KEY, revision: None },
-            _ => Request::Write(Operation::Put { key: KEY, value: format!("g{number}.").into() }),
+            0..2 if self.plan.has_expiry() => Request::Lease(LeaseCommand::Keep(UNKNOWN_LEASE)),
+            2..6 => Request::Get { key: KEY, revision: None },
+            6 => Request::List { prefix: KEY, after: None, limit: 1, revision: None },
+            7 => Request::KeyTimeLeft(KEY),
+            8 => Transaction::new().then(put.into()).into(),
+            _ => Request::Write(put),
         }
     }
 
@@ -145,19 +179,30 @@ impl World {
 
     fn on_greedy_answer(&mut self, connection: &mut GreedyConnection, answer: raftkv_api::ReplyResult) -> Verdict {
         let (_, request, floor) = connection.unanswered.pop_front().expect("the caller has checked the number");
-        match (request, answer) {
+        self.tally.count_if(
+            Fault::GreedyDenied,
+            answer.as_ref().is_err_and(|error| error.code == ErrorCode::PermissionDenied),
+        );
+        let outcome = match (&request, answer) {
             (Request::Write(Operation::Put { value, .. }), Err(error)) if error.code.applied() == Applied::No => {
-                self.checks.refused.push(value);
-                Ok(())
+                self.checks.refused.push(value.clone());
+                return Ok(());
             }
-            (Request::Lease(_), _) | (_, Err(_)) => Ok(()),
-            (request, Ok(outcome)) => {
-                self.tally.count(Fault::GreedyAnswered);
-                let revision = revision_of(&outcome).unwrap_or_default();
-                self.checks.replies.on_reply(&self.checks.model, &request, &outcome)?;
-                connection.order.on_revision(revision, request.is_write())?;
-                self.checks.linear.on_reply(floor, revision, request.is_write())
+            (Request::Lease(_) | Request::Transaction(_) | Request::Routine(_), _) | (_, Err(_)) => return Ok(()),
+            (_, Ok(outcome)) => outcome,
+        };
+        self.tally.count(Fault::GreedyAnswered);
+        let revision = revision_of(&outcome).unwrap_or_default();
+        if !matches!(request, Request::KeyTimeLeft(_)) {
+            self.checks.replies.on_reply(&self.checks.model, &request, &outcome)?;
+        }
+        connection.order.on_revision(revision, request.is_write())?;
+        // The later puts may never get their answers.
+        for (_, later, _) in &connection.unanswered {
+            if let Request::Write(Operation::Put { value, .. }) = later {
+                connection.order.on_later_write(self.checks.replies.revision_of_put(value))?;
             }
         }
+        self.checks.linear.on_reply(floor, revision, request.is_write())
     }
 }

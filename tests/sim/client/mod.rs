@@ -20,7 +20,6 @@ pub use self::encoding::take_frame;
 use self::extended::is_extended;
 pub use self::refusals::is_about_cluster;
 use self::resends::Resends;
-use crate::agents::FIRST_AGENT;
 use crate::bounds::ANSWER_MAX;
 use crate::checkers::order::Order;
 use crate::limits::{is_too_large, read_of_cut_page};
@@ -342,10 +341,7 @@ impl World {
         let client = &mut self.clients[who];
         let wanted = client.asked.front().map(|asked| asked.number);
         client.order.on_reply(wanted, number.or(wanted).unwrap_or_default())?;
-        let Some(asked) = client.asked.pop_front() else {
-            let what = format!("client {who} got an answer without a request");
-            return Err(Violation { property: "order within a connection", what });
-        };
+        let asked = client.asked.pop_front().expect("an answer was due");
         let Asked { number, request, .. } = &asked;
         let hashed = (who as u64) << 48 | number;
         note!(self, 0, Kind::Answer, hashed, "client {who} #{number}: {}: {answer:?}", Brief(request));
@@ -382,10 +378,9 @@ impl World {
                 let leads = self.clients[who].conn.is_some_and(|conn| self.nodes[self.conns[conn].at].leads());
                 self.tally.count_if(Fault::ReadByFollower, asked.if_not_leading == IfNotLeading::Read && !leads);
                 let answers = answers_of(outcome);
-                if answers.len() != parts.len() {
-                    let what = format!("client {who} asked {} things at once, and got {answers:?}", parts.len());
-                    return Err(Violation { property: "one answer to each write of a list", what });
-                }
+                ensure("one answer to each write of a list", answers.len() == parts.len(), || {
+                    format!("client {who} asked {} things at once, and got {answers:?}", parts.len())
+                })?;
                 self.tally.count_if(Fault::ListDone, parts.len() > 1);
                 for ((id, part), outcome) in asked.ids.into_iter().zip(&parts).zip(answers) {
                     self.on_outcome(who, id, asked.floor, part, outcome)?;

@@ -6,7 +6,6 @@ use raftkv_api::{MemberList, Status, StoredData};
 use raftkv_health::check::{Answers, AskedNode, CheckFault, StorageAnswer};
 use raftkv_health::stop_safety::add_own_problem;
 
-use crate::agents::FIRST_AGENT;
 use crate::availability::RoundStart;
 use crate::bounds::STATUS_ANSWER_MAX;
 use crate::prelude::*;

@@ -24,7 +24,6 @@
 
 use raftkv_base::limits::{LEASE_DRIFT_PERCENT, PROMISE_MAX};
 use raftkv_raft::LeaderLeaseConfig;
-use raftkv_workers::background::BackgroundEvent;
 use raftkv_workers::event_sink::EventSink;
 
 use crate::nemesis::{DRIFT_PPM, FaultEnd, across};

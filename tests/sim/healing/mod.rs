@@ -21,7 +21,6 @@ use crate::bounds::{ALL_STEPS_MAX, HEALING_MAX};
 use crate::client::monitor::{Findings, describe};
 use crate::plan::Program;
 use crate::prelude::*;
-use crate::rejoins::Standing;
 
 pub const HEALS: &str = "the cluster heals";
 const PASSES_CHECK: &str = "a whole cluster passes status --check";

@@ -24,7 +24,6 @@ use raftkv_health::{DirectoryAdvice, Problem, ProblemKind};
 use crate::bounds::STEP_SETTLES_WITHIN;
 use crate::client::monitor::Findings;
 use crate::prelude::*;
-use crate::rejoins::Standing;
 
 #[derive(Clone, Copy, Debug)]
 enum NextStep {

@@ -4,6 +4,7 @@
 //! they return.
 
 mod catch_up;
+mod idle;
 mod progress;
 mod unhealed;
 
@@ -17,7 +18,6 @@ use crate::bounds::{LIVENESS_MIN, LIVENESS_TICKS};
 use crate::checkers::state;
 use crate::plan::Damages;
 use crate::prelude::*;
-use crate::rejoins::Standing;
 use crate::slow_election::SlowElection;
 
 const SERVES: &str = "a majority without faults serves and converges";

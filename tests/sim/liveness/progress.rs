@@ -102,7 +102,7 @@ impl World {
         }
         self.check_quick_writes()?;
         let asked_at = self.now;
-        while self.greedy.open_connections() > 0 || self.clients.iter().any(|client| client.open_operations() > 0) {
+        while !self.greedy.connections.is_empty() || self.clients.iter().any(|client| client.open_operations() > 0) {
             ensure(ANSWERS, self.now < asked_at + ANSWER_MAX, || format!("a client waits; {}", self.describe_nodes()))?;
             self.run_for(LOOK_INTERVAL)?;
         }
@@ -122,14 +122,14 @@ impl World {
         let (Some(at), elections) = (self.leader_slot(), self.checks.leaders.count()) else { return excuse(QUICK) };
         let mut interval = bound / 4;
         if bound < 2 * WRITE_DELAY_MAX && self.random.one_in(4) {
-            self.begin_burst(Burst { at, pipelines: 60, interval: THROTTLE_PERIOD / 10 });
+            self.begin_burst(Burst::wide(at, 60, THROTTLE_PERIOD / 10));
             for _ in 0..6 {
                 (0..self.plan.nodes).for_each(|at| self.stall_disk(at, self.now + THROTTLE_PERIOD * 2 / 3));
                 self.run_for(THROTTLE_PERIOD)?;
             }
             interval = MILLI;
         }
-        self.begin_burst(Burst { at, pipelines: 3 * bound / 2 / interval, interval });
+        self.begin_burst(Burst::wide(at, 3 * bound / 2 / interval, interval));
         self.run_for(bound / 2)?;
         let answers = self.tally.times(Fault::GreedyAnswered);
         self.run_for(bound)?;

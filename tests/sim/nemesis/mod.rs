@@ -1,16 +1,17 @@
 //! Random faults of the nodes, the network, the clocks and the disks, and how each fault ends.
 //!
-//! `aimed` chooses its nodes by their roles, and `disk_faults` starts the faults of disks.
+//! `aimed` chooses its nodes by their roles, `storm` aims at pipelines, and `disk_faults` starts the faults of disks.
 
 mod aimed;
+mod storm;
 
 use raftkv_base::limits::LEASE_DRIFT_PERCENT;
 use raftkv_disk::DiskRates;
 use raftkv_interthread::events::{FromNet, LoopId, Origin, ReplyAddress, RequestHandle, Requester};
 use raftkv_replica::MemoryUse;
-use raftkv_workers::consensus::ConsensusEvent;
 use raftkv_workers::event_sink::EventSink as _;
 
+pub use self::storm::StormEvent;
 use crate::prelude::*;
 
 /// Largest drift of any clock. So no two clocks differ by more than the drift bound of leases: 95 is less than a tenth
@@ -22,6 +23,10 @@ const _: () = assert!((1_000_000 - DRIFT_PPM) * 100 >= (1_000_000 + DRIFT_PPM) *
 const ABSENCE_MAX: Time = 25 * SECOND;
 
 const RECURRING_PAUSE_MAX: Time = 16 * SECOND;
+
+/// No loop gets the answer to a request from this address.
+pub const NOWHERE: ReplyAddress =
+    ReplyAddress::Multiplexed(LoopId::FIRST, RequestHandle { slot: u32::MAX, generation: 0 });
 
 /// Size of an identity or a suspect mark.
 const SMALL_FILE_BYTES: u64 = 256;
@@ -84,12 +89,15 @@ impl World {
     }
 
     fn strike(&mut self, nemesis: Nemesis) {
-        if self.has_write_gap() {
-            return;
+        if !self.has_write_gap() {
+            let at = self.random.index(self.plan.nodes);
+            self.strike_node(nemesis, at);
         }
-        let number = nemesis as u64;
-        note!(self, 0, Kind::Nemesis, number, "{nemesis:?}");
-        let at = self.random.index(self.plan.nodes);
+    }
+
+    /// A fault that concerns several nodes may ignore `at`.
+    fn strike_node(&mut self, nemesis: Nemesis, at: usize) {
+        note!(self, 0, Kind::Nemesis, nemesis as u64, "{nemesis:?}");
         match nemesis {
             Nemesis::Split | Nemesis::OneWay | Nemesis::Bridge | Nemesis::Rolling => self.partition(nemesis),
             Nemesis::Clog => self.clog_some(),
@@ -117,8 +125,9 @@ impl World {
             Nemesis::Hang => self.hang_any_process(),
             Nemesis::ResizeMemory => self.resize_memory(at),
             Nemesis::FillMemory => self.fill_memory(at),
-            Nemesis::Burst | Nemesis::Silence if self.is_silent_phase() => {}
+            Nemesis::Burst | Nemesis::Storm | Nemesis::Silence if self.is_silent_phase() => {}
             Nemesis::Burst => self.strike_with_burst(at),
+            Nemesis::Storm => self.begin_storm(),
             Nemesis::Silence => self.fall_silent(),
             Nemesis::Pause => self.pause(at),
             Nemesis::Drift => {
@@ -268,9 +277,7 @@ impl World {
     /// An operator's request reaches the consensus of a node at once. The answer goes nowhere.
     pub fn order_directly(&mut self, at: usize, request: Request) {
         let caller = if self.plan.has(Feature::Users) { Caller::RESCUE } else { Caller::ANONYMOUS };
-        let origin =
-            Origin::new(ReplyAddress::Multiplexed(LoopId::FIRST, RequestHandle { slot: u32::MAX, generation: 0 }), 0);
-        let origin = Origin { requester: Requester::local(caller), ..origin };
+        let origin = Origin { requester: Requester::local(caller), ..Origin::new(NOWHERE, 0) };
         let (if_not_leading, delivered_at) = (IfNotLeading::Refuse, Moment::ZERO);
         let event = FromNet::Request { origin, request, if_not_leading, delivered_at };
         self.tell_consensus(at, ConsensusEvent::FromNet(event));

@@ -4,7 +4,6 @@ use raftkv_api::Reply;
 use raftkv_interthread::events::{FromNet, LoopId, Outbox, ReplyAddress, ToNet};
 use raftkv_interthread::status::NodeCondition;
 use raftkv_raft::{Body, Message};
-use raftkv_workers::consensus::ConsensusEvent;
 use raftkv_workers::event_sink::EventSink;
 
 use super::dialing::LookUp;
@@ -130,7 +129,12 @@ impl World {
                     let conn = self.conns.with_address(remote);
                     self.observed(at).conns.extend(conn.map(|conn| (address, conn)));
                 }
-                FromLoop::WriteSubmitted(address, sequence) => self.observed(at).shares.on_submitted(address, sequence),
+                FromLoop::Submitted(address, sequence, request) => {
+                    self.checks.log_order.on_decoded((process, address), sequence, &request);
+                    if request.is_write() {
+                        self.observed(at).shares.on_submitted(address, sequence);
+                    }
+                }
                 FromLoop::Counted(fault) => self.tally.count(fault),
                 FromLoop::PortDrained => self.on_port_drained(at),
                 FromLoop::TurnEnded(load)
@@ -156,14 +160,10 @@ impl World {
     }
 
     fn check_requests(&self, at: usize) -> Verdict {
-        // Logins may exceed the limit by far. A node without a leader holds them long after their agents have given up.
-        if self.plan.has(Feature::Users) {
-            return Ok(());
-        }
         let own_loops = self.network.scheduler.loads(at).filter(|(port, _)| *port == OWN_PORT);
         let requests = own_loops.map(|(_, load)| load.requests).sum();
-        // The polls and keep-alives of the agents may exceed the limit. So may the keep-alives of the greedy client.
-        let reserve = 2 * self.agents.len() + self.greedy.unanswered_keep_alives();
+        // A keep-alive behind a write counts before it reaches the scheduler.
+        let reserve = self.greedy.unanswered_keep_alives();
         memory::on_held(self.nodes[at].id, "requests under way", requests, 2 * self.plan.requests_max + reserve)
     }
 
@@ -172,6 +172,7 @@ impl World {
             restore_staleness(request);
             // Only the node knows into which write it has translated a call of etcd. etcd's agents check that translation.
             if is_of_http(origin.address) {
+                self.checks.log_order.on_decoded((self.process_in(at), origin.address), origin.sequence, request);
                 self.checks.transactions.on_sent(self.checks.logins.sender_of(origin.requester.caller), request);
             } else if request.is_write() {
                 self.observed(at).shares.on_write_admitted(origin)?;

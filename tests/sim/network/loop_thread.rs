@@ -7,26 +7,24 @@ use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::os::fd::RawFd;
 
+use raftkv_base::guard;
 use raftkv_interthread::events::{Deliver, FromNet, ReplyAddress};
 use raftkv_net::inspection::{LoopStep, observe_with};
 use raftkv_net::network::OnResolved;
-use raftkv_net::{EvictionCause, Mailbox, Net, NetLimits};
+use raftkv_net::{EvictionCause, Net, NetLimits, PendingRequest};
 use simulated_sockets::{SharedKernel, SystemCall};
 
 use crate::checkers::memory;
 use crate::prelude::*;
 use crate::threads::{self, SimThread};
 
-/// A look at all connections costs about as much as a turn.
-const TURNS_PER_CHECK: u64 = 4;
-
 pub enum FromLoop {
     Delivered(FromNet),
     ConsensusWoken,
     LookUp(Arc<str>, OnResolved),
     Accepted(SocketAddr, ReplyAddress),
-    /// The sequence number of a write that goes to the scheduler.
-    WriteSubmitted(ReplyAddress, u64),
+    /// A request goes to the scheduler, with its sequence number.
+    Submitted(ReplyAddress, u64, Request),
     Counted(Fault),
     Evicted(SocketAddr, EvictionCause),
     TurnEnded(LoopLoad),
@@ -37,6 +35,7 @@ pub enum FromLoop {
 
 #[derive(Clone, Copy, Default)]
 pub struct LoopLoad {
+    /// The requests that count against the limit.
     pub requests: usize,
     /// An admission window or a fair queue is in use.
     pub has_backlog: bool,
@@ -64,6 +63,8 @@ pub struct Context {
     accepted_users: BTreeMap<RawFd, &'static str>,
     /// The working links that this turn has closed. A new list of members may need them again.
     dropped_links: Vec<(NodeId, String)>,
+    /// All clients have left long ago.
+    pub is_idle: bool,
     pub outputs: Vec<FromLoop>,
     pub blocked: Blocked,
 }
@@ -133,8 +134,8 @@ fn on_step(step: LoopStep<'_>) {
             *name = CONTEXT.with_borrow(|context| context.accepted_users.get(&socket).map(ToString::to_string));
         }
         LoopStep::Submitted(loop_id, id, pending) => {
-            for write in pending.iter().filter(|pending| pending.request.is_write()) {
-                emit(FromLoop::WriteSubmitted(ReplyAddress::Connection(loop_id, id), write.sequence));
+            for PendingRequest { sequence, request, .. } in pending {
+                emit(FromLoop::Submitted(ReplyAddress::Connection(loop_id, id), *sequence, request.clone()));
             }
         }
         LoopStep::ReadByLease { is_confirmed: true } => emit(FromLoop::Counted(Fault::LeaseRead)),
@@ -158,12 +159,6 @@ fn on_step(step: LoopStep<'_>) {
     }
 }
 
-/// All loops of the port whose first loop this is.
-pub fn with_further_loops(mut first: (Net, Mailbox), net_threads: usize) -> (Vec<Net>, Vec<Mailbox>) {
-    let further = first.0.add_loops(net_threads, || Box::new(ToWorld)).unwrap();
-    [first].into_iter().chain(further).unzip()
-}
-
 pub struct LoopThread(SimThread);
 
 impl LoopThread {
@@ -172,20 +167,22 @@ impl LoopThread {
         // The closure of a coroutine must be small.
         let mut net = Box::new(net);
         LoopThread(SimThread::new(move || {
-            let mut turns = 0_u64;
             while !net.is_stopped() {
                 net.turn().expect("the simulated poll never fails");
-                turns += 1;
-                if turns.is_multiple_of(TURNS_PER_CHECK) {
-                    judge(check_connections(&net, id, &limits, &kernel));
+                if guard::asserting() && !net.is_stopped() {
+                    net.check_invariants();
+                    if CONTEXT.with_borrow(|context| context.is_idle) {
+                        net.check_idle();
+                    }
                 }
+                judge(check_connections(&net, id, &limits, &kernel));
                 let buffered_bytes = net.buffered_bytes();
                 let dispatcher = net.dispatcher();
                 if dispatcher.waiting().count() > 0 {
                     emit(FromLoop::Counted(Fault::RequestWaited));
                 }
                 let load = LoopLoad {
-                    requests: dispatcher.admission().requests(),
+                    requests: dispatcher.admission().limited_requests(),
                     has_backlog: !dispatcher.is_drained(),
                     buffered_bytes,
                 };

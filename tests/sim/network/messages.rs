@@ -7,6 +7,7 @@ use raftkv_interthread::events::{Outbox, ToNet};
 use raftkv_raft::{Body, Message};
 
 use super::NetworkEvent;
+use crate::nemesis::NOWHERE;
 use crate::prelude::*;
 
 #[derive(Default)]
@@ -51,7 +52,11 @@ impl World {
             let held = events.extract_if(.., |event| matches!(event, ToNet::Forward { to, .. } if *to == peer));
             self.network.held.forwards.extend(held.map(|event| (sender, peer, event)));
         }
-        events.retain(|event| if let ToNet::Send { message } = event { self.passes(sender, message) } else { true });
+        events.retain(|event| match event {
+            ToNet::Send { message } => self.passes(sender, message),
+            ToNet::Reply { origin, .. } => origin.address != NOWHERE,
+            _ => true,
+        });
     }
 
     fn passes(&mut self, sender: ProcessId, message: &Message) -> bool {

@@ -33,7 +33,7 @@ use self::certificates::Authority;
 use self::dialing::{Dialing, LookUp};
 use self::messages::HeldMessages;
 use self::paths::Paths;
-pub use self::ports::{HTTP_PORT, NodeNet, OWN_PORT};
+pub use self::ports::{HTTP_PORT, NodeNet, OWN_PORT, build_loops, plain_config};
 use self::scheduling::LoopScheduler;
 pub use self::settings::PortSettings;
 pub use self::shown::Brief;

@@ -4,7 +4,6 @@
 //! options.
 
 use crate::prelude::*;
-use crate::rejoins::Standing;
 
 impl World {
     /// Only an operator changes the URLs of a named member.

@@ -4,13 +4,13 @@ use raftkv_http::{Site, open_connection, port_limits};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{KnownMembers, PeerCredit};
 use raftkv_net::listening::{ConnectionPool, ListenerSettings};
-use raftkv_net::{BudgetSizing, LoopMessage, Mailbox, Mailboxes, Me, Net, NetConfig, NodeTls};
+use raftkv_net::{BudgetSizing, LoopMessage, Mailboxes, Me, Net, NetConfig, NetLimits, NodeTls};
 use raftkv_redis::SharedRedis;
 use raftkv_threads::Spin;
 use simulated_sockets::Host;
 
 use super::exchange::Observed;
-use super::loop_thread::{self, FromLoop, LoopThread, ToWorld, with_further_loops};
+use super::loop_thread::{self, FromLoop, LoopThread, ToWorld};
 use super::settings::{lowered_limits, own_limits};
 use crate::prelude::*;
 
@@ -28,6 +28,57 @@ pub struct NodeNet {
     pub(super) observed: Observed,
 }
 
+pub fn plain_config(me: Me, shared: &Arc<SharedState>, limits: NetLimits) -> NetConfig {
+    NetConfig {
+        me,
+        optional_addresses: Vec::new(),
+        listeners: Vec::new(),
+        tls: None,
+        split_tls: None,
+        limits,
+        budget_sizing: BudgetSizing::WithinShare,
+        connection_sizing: BudgetSizing::WithinShare,
+        spin: Spin::OFF,
+        seed: 1,
+        shared: Arc::clone(shared),
+        redis: Arc::default(),
+        clock: raftkv_clock::now,
+        stages: None,
+    }
+}
+
+/// Returns the loops with their ports, in the order of their polls.
+pub fn build_loops(
+    host: Arc<Host>,
+    [own, http]: [NetConfig; 2],
+    credit: &PeerCredit,
+    net_threads: usize,
+    node_timeout: Duration,
+) -> (Vec<(Net, u16)>, Mailboxes) {
+    let with_further_loops = |mut first: (Net, _)| -> (Vec<Net>, Vec<_>) {
+        let further = first.0.add_loops(net_threads, || Box::new(ToWorld)).unwrap();
+        [first].into_iter().chain(further).unzip()
+    };
+    let first = Net::on(host.clone(), own, vec![host.listen(OWN_PORT)], Box::new(ToWorld), credit.clone());
+    let (own, own_mailboxes) = with_further_loops(first.unwrap());
+
+    let certificates = http.tls.as_ref().map(|tls| tls.certificates.clone());
+    let (roster, shared) = (own[0].roster(), Arc::clone(&http.shared));
+    let site = Arc::new(Site { certificates, roster, shared, node_timeout, ..Site::default() });
+    let listener =
+        ListenerSettings { socket: host.listen(HTTP_PORT), tls: http.tls.clone(), pool: ConnectionPool::Clients };
+    let open = Arc::new(move |_, now| open_connection(&site, now));
+    let after_drain = Arc::new(|| loop_thread::emit(FromLoop::PortDrained));
+    let shared = (own[0].roster(), Arc::default());
+    let first = Net::multiplexed(host, http, vec![listener], open, shared, Box::new(ToWorld), after_drain);
+    let (http, http_mailboxes) = with_further_loops(first.unwrap());
+
+    let mailboxes = Mailboxes::new(&own, own_mailboxes);
+    mailboxes.http.set(http_mailboxes).unwrap();
+    let own = own.into_iter().map(|net| (net, OWN_PORT));
+    (own.chain(http.into_iter().map(|net| (net, HTTP_PORT))).collect(), mailboxes)
+}
+
 impl World {
     pub fn open_ports(&mut self, at: usize, me: Me, shared: Arc<SharedState>) -> NodeNet {
         self.close_ports(at);
@@ -39,61 +90,32 @@ impl World {
         let host = Arc::new(Host { kernel: kernel.clone(), process, ip, on_call: loop_thread::on_call });
         let (redis, credit) = (Arc::default(), PeerCredit::default());
 
-        let config = self.net_config(at, &me, &shared, &redis);
-        let listeners = vec![host.listen(OWN_PORT)];
-        let first = Net::on(host.clone(), config, listeners, Box::new(ToWorld), credit.clone()).unwrap();
+        let own = self.net_config(at, &me, &shared, &redis);
+        let mut http = self.net_config(at, &Me { known: KnownMembers::default(), ..me.clone() }, &shared, &redis);
+        http.limits = lowered_limits(port_limits(http.limits.connections_max));
         let net_threads = self.plan.net_threads as usize;
-        let (own, own_mailboxes) = with_further_loops(first, net_threads);
-        let config = self.net_config(at, &Me { known: KnownMembers::default(), ..me.clone() }, &shared, &redis);
-        let (http, http_mailboxes) = with_further_loops(self.first_http_loop(host, config, &own[0]), net_threads);
-        let (mailboxes, undrained_loops) = (Mailboxes::new(&own, own_mailboxes), http.len());
-        mailboxes.http.set(http_mailboxes).unwrap();
-
-        let loops = own.into_iter().map(|net| (net, OWN_PORT)).chain(http.into_iter().map(|net| (net, HTTP_PORT)));
+        let (loops, mailboxes) = build_loops(host, [own, http], &credit, net_threads, Duration::from_secs(8));
+        let undrained_loops = loops.iter().filter(|(_, port)| *port == HTTP_PORT).count();
         for (poll, (mut net, port)) in (first_poll..).zip(loops) {
             net.dispatcher().set_work_min(self.plan.work_bytes_min.unwrap_or(0));
             let thread = LoopThread::new(net, me.id, own_limits(&self.plan), kernel.clone());
             self.network.scheduler.add(poll, thread, process, port);
         }
         self.arm_loops(at);
-        NodeNet { shared, redis, credit, mailboxes, undrained_loops, observed: Observed::new(me.instance, &self.plan) }
+        let observed = Observed::new(me.instance, &self.plan);
+        NodeNet { shared, redis, credit, mailboxes, undrained_loops, observed }
     }
 
     fn net_config(&mut self, at: usize, me: &Me, shared: &Arc<SharedState>, redis: &Arc<SharedRedis>) -> NetConfig {
         let certificates = self.network.authority.as_ref().map(|authority| authority.certify_node(me.id));
         NetConfig {
-            me: me.clone(),
             optional_addresses: self.peers_in_options(at),
-            listeners: Vec::new(),
             tls: certificates.zip(self.plan.ports.tls).map(|(certificates, mode)| NodeTls { certificates, mode }),
-            split_tls: None,
-            limits: own_limits(&self.plan),
-            budget_sizing: BudgetSizing::WithinShare,
-            connection_sizing: BudgetSizing::WithinShare,
-            spin: Spin::OFF,
             seed: self.random.next(),
-            shared: Arc::clone(shared),
             redis: Arc::clone(redis),
             clock: loop_thread::preemptible_clock,
-            stages: None,
+            ..plain_config(me.clone(), shared, own_limits(&self.plan))
         }
-    }
-
-    fn first_http_loop(&self, host: Arc<Host>, config: NetConfig, own: &Net) -> (Net, Mailbox) {
-        let site = Arc::new(Site {
-            certificates: config.tls.as_ref().map(|tls| tls.certificates.clone()),
-            roster: own.roster(),
-            shared: Arc::clone(&config.shared),
-            node_timeout: Duration::from_secs(8),
-            ..Site::default()
-        });
-        let listener =
-            ListenerSettings { socket: host.listen(HTTP_PORT), tls: config.tls.clone(), pool: ConnectionPool::Clients };
-        let config = NetConfig { limits: lowered_limits(port_limits(config.limits.connections_max)), ..config };
-        let open = Arc::new(move |_, now| open_connection(&site, now));
-        let after_drain = Arc::new(|| loop_thread::emit(FromLoop::PortDrained));
-        let shared = (own.roster(), Arc::default());
-        Net::multiplexed(host, config, vec![listener], open, shared, Box::new(ToWorld), after_drain).unwrap()
     }
 
     /// Asks the node to stop, as SIGTERM does.

@@ -37,7 +37,10 @@ struct ScheduledLoop {
     busy_turns: u64,
     /// The loop has delivered an event, and not woken consensus since.
     owes_wake: bool,
+    /// Its `requests` lack the `exempt_requests`.
     load: LoopLoad,
+    /// The requests that may exceed the limit, since the loop last had no request.
+    exempt_requests: usize,
 }
 
 #[derive(Clone, Copy)]
@@ -59,6 +62,7 @@ impl LoopScheduler {
             busy_turns: 0,
             owes_wake: false,
             load: LoopLoad::default(),
+            exempt_requests: 0,
         };
         self.loops.insert(poll, added);
     }
@@ -73,22 +77,27 @@ impl LoopScheduler {
     }
 
     pub(super) fn loads(&self, at: usize) -> impl Iterator<Item = (u16, LoopLoad)> {
-        self.loops
-            .values()
-            .filter(move |scheduled| scheduled.process.at == at)
-            .map(|scheduled| (scheduled.port, scheduled.load))
+        let own = self.loops.values().filter(move |scheduled| scheduled.process.at == at);
+        own.map(|scheduled| (scheduled.port, scheduled.load))
     }
 }
 
 impl World {
     /// Call this when the loops are new, when the node's clock has changed, and when a pause ends early.
     pub fn arm_loops(&mut self, at: usize) {
-        for (poll, scheduled) in
-            self.network.scheduler.loops.iter_mut().filter(|(_, scheduled)| scheduled.process.at == at)
-        {
+        let loops = self.network.scheduler.loops.iter_mut();
+        for (poll, scheduled) in loops.filter(|(_, scheduled)| scheduled.process.at == at) {
             scheduled.timer = Some(self.now);
             self.queue.push(self.now, Event::Network(NetworkEvent::Loop(*poll)));
         }
+    }
+
+    /// Gives each loop a turn, after which it must be idle.
+    pub fn check_idle_loops(&mut self) -> Verdict {
+        self.network.scheduler.context.is_idle = true;
+        let polls = Vec::from_iter(self.network.scheduler.loops.keys().copied());
+        polls.into_iter().try_for_each(|poll| self.on_loop_woken(poll))?;
+        self.run_for(self.plan.delays.wake.tail_high)
     }
 
     pub(super) fn on_loop_timer(&mut self, poll: PollId) -> Verdict {
@@ -191,8 +200,13 @@ impl ScheduledLoop {
         match output {
             FromLoop::Delivered(_) => self.owes_wake = true,
             FromLoop::ConsensusWoken => self.owes_wake = false,
+            FromLoop::Submitted(.., Request::Status | Request::Login(_)) => self.exempt_requests += 1,
+            FromLoop::Submitted(.., request) if request.is_unnumbered_keep_alive() => self.exempt_requests += 1,
             FromLoop::TurnEnded(load) => {
-                self.load = *load;
+                if load.requests == 0 {
+                    self.exempt_requests = 0;
+                }
+                self.load = LoopLoad { requests: load.requests.saturating_sub(self.exempt_requests), ..*load };
                 self.turn_began = None;
             }
             _ => {}

@@ -5,8 +5,6 @@ use raftkv_auth::logins::PasswordJob;
 use raftkv_interthread::audit::AuditEvent;
 use raftkv_interthread::events::ToNet;
 use raftkv_interthread::script_jobs::ScriptJob;
-use raftkv_workers::background::BackgroundEvent;
-use raftkv_workers::consensus::ConsensusEvent;
 use raftkv_workers::event_sink::EventSink;
 use raftkv_workers::wal::WalEvent;
 

@@ -8,7 +8,6 @@
 //! | at any other time | everything, while its own memory is short |
 
 use raftkv_base::Space;
-use raftkv_workers::background::BackgroundEvent;
 
 use crate::checkers::past::NodeHistory;
 use crate::checkers::retention::{Decision, Proposer, decisions_in};

@@ -2,7 +2,6 @@
 
 use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
 use raftkv_replica::jobs::NodeRequest;
-use raftkv_workers::background::BackgroundEvent;
 use raftkv_workers::wal::WalEvent;
 
 use super::Seen;

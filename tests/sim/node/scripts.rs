@@ -1,7 +1,6 @@
 //! The worker that runs scripts. A random time passes before a job, and another one before its results.
 
 use raftkv_redis::{Abort, CommandRunner, Interpreter, RespValue, Script};
-use raftkv_workers::consensus::ConsensusEvent;
 use raftkv_workers::event_sink::EventSink;
 
 use super::channels::take_due;

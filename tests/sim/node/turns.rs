@@ -5,7 +5,6 @@ use std::cell::Cell;
 use raftkv_base::guard;
 use raftkv_interthread::events::FromNet;
 use raftkv_raft::Persist;
-use raftkv_workers::background::BackgroundEvent;
 use raftkv_workers::consensus::{AfterTurn, ConsensusEvent};
 use raftkv_workers::end::End;
 
@@ -151,9 +150,7 @@ impl World {
         if self.checks.has_two_histories {
             return self.after_consensus(at, after);
         }
-        for id in kept {
-            self.checks.late.on_keep_alive(id);
-        }
+        kept.into_iter().for_each(|id| self.checks.late.on_keep_alive(id));
         self.tally.add(Fault::Audited, audited.len() as u64);
         self.checks.audit.on_events(self.nodes[at].id, audited)?;
         compactions.into_iter().for_each(|revision| self.checks.retention.on_request(revision));

@@ -77,6 +77,7 @@ listed_enum! {
         ResizeMemory,
         FillMemory,
         Burst,
+        Storm,
         Silence,
     }
 }

@@ -129,7 +129,7 @@ impl Plan {
         }
     }
 
-    /// Adds bursts, silent phases, and the rests of jobs. Each of them would disturb the course of a drill.
+    /// Adds bursts, storms, silent phases, and the rests of jobs. Each of them would disturb the course of a drill.
     pub(super) fn with_loads(mut self, random: &mut Random) -> Plan {
         if self.drill.is_some() {
             return self;
@@ -138,6 +138,9 @@ impl Plan {
             self.recurring.extend([Nemesis::Burst; 2]);
         } else if random.one_in(4) {
             self.recurring.push(Nemesis::Burst);
+        }
+        if !self.nemeses.is_empty() && random.one_in(2) {
+            self.recurring.extend([Nemesis::Storm; 2]);
         }
         if random.one_in(3) {
             self.recurring.push(Nemesis::Silence);
@@ -176,8 +179,7 @@ fn draw_work_min(random: &mut Random) -> Option<usize> {
     [7 << 10, 15 << 10, 96 << 10, 4 << 20, 4 << 20].get(random.index(15)).copied()
 }
 
-/// Mostly all nodes have the same lease settings. Sometimes a few nodes promise less, or nothing. In some seeds no node
-/// uses leases.
+/// In most seeds no node uses leases, as by default. In the others, a few nodes may promise less than the rest, or nothing.
 fn draw_leases(plan: &Plan, random: &mut Random) -> Vec<Option<LeaderLeaseConfig>> {
     let lease = |promise_ms: u64| {
         let promise = Duration::from_millis(promise_ms).min(PROMISE_MAX);
@@ -192,8 +194,8 @@ fn draw_leases(plan: &Plan, random: &mut Random) -> Vec<Option<LeaderLeaseConfig
         _ => {}
     }
     let most = match random.below(8) {
-        0 => return vec![None; plan.nodes],
-        1 | 2 => longest_ms, // then an election waits only for the promise
+        0..6 => return vec![None; plan.nodes],
+        6 => longest_ms, // then an election waits only for the promise
         _ => election_ms * random.within(50, 95) / 100,
     };
     let of_one = |_| match random.below(8) {

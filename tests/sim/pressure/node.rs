@@ -10,20 +10,18 @@ use std::ops::Range;
 use raftkv_api::{Command, Reply};
 use raftkv_base::ClusterId;
 use raftkv_base::limits::ETCD_LEVEL;
-use raftkv_http::{Site, open_connection, port_limits};
+use raftkv_http::port_limits;
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{FromNet, KnownMembers, Origin, Outbox, PeerCredit, ToNet};
 use raftkv_interthread::reads::{Permit, reply};
-use raftkv_net::listening::{ConnectionPool, ListenerSettings};
-use raftkv_net::{BudgetSizing, EvictionCause, Mailbox, Mailboxes, Me, Net, NetConfig, NetLimits};
-use raftkv_threads::Spin;
+use raftkv_net::{EvictionCause, Mailboxes, Me, NetConfig, NetLimits};
 use simulated_sockets::{Host, PollId, SharedKernel};
 
 use super::conversation::ValueSize;
 use super::mix::Mix;
 use super::{NODE_MACHINE, TICK};
-use crate::network::loop_thread::{self, Blocked, Context, FromLoop, LoopThread, ToWorld};
-use crate::network::{HTTP_PORT, OWN_PORT};
+use crate::network::loop_thread::{self, Blocked, Context, FromLoop, LoopThread};
+use crate::network::{OWN_PORT, build_loops, plain_config};
 use crate::prelude::*;
 
 pub const MEMORY_BYTES: u64 = 256 << 20;
@@ -112,42 +110,18 @@ fn net_config(shared: &Arc<SharedState>, limits: NetLimits) -> NetConfig {
     let (id, instance, address) = (NodeId::new(1).unwrap(), InstanceId(1), format!("{NODE_IP}:{OWN_PORT}"));
     let members =
         Members::new(ClusterId(1), vec![Member { id, instance: Some(instance), address: address.clone().into() }]);
-    NetConfig {
-        me: Me {
-            id,
-            instance,
-            cluster_name: "pressure".into(),
-            cluster: None,
-            advertise: address.into(),
-            data_bytes_max: 0,
-            known: KnownMembers { members: Arc::new(members), ..KnownMembers::default() },
-            http_url: String::new(),
-            hold: None,
-        },
-        optional_addresses: Vec::new(),
-        listeners: Vec::new(),
-        tls: None,
-        split_tls: None,
-        limits,
-        budget_sizing: BudgetSizing::WithinShare,
-        connection_sizing: BudgetSizing::WithinShare,
-        spin: Spin::OFF,
-        seed: 1,
-        shared: Arc::clone(shared),
-        redis: Arc::default(),
-        clock: raftkv_clock::now,
-        stages: None,
-    }
-}
-
-fn first_http_loop(host: Arc<Host>, shared: &Arc<SharedState>, own: &Net) -> (Net, Mailbox) {
-    let node_timeout = Duration::from_secs(10);
-    let site = Arc::new(Site { roster: own.roster(), shared: Arc::clone(shared), node_timeout, ..Site::default() });
-    let listener = ListenerSettings { socket: host.listen(HTTP_PORT), tls: None, pool: ConnectionPool::Clients };
-    let config = net_config(shared, port_limits(NetLimits::default().connections_max));
-    let open = Arc::new(move |_, now| open_connection(&site, now));
-    let roster = (own.roster(), Arc::default());
-    Net::multiplexed(host, config, vec![listener], open, roster, Box::new(ToWorld), Arc::new(|| {})).unwrap()
+    let me = Me {
+        id,
+        instance,
+        cluster_name: "pressure".into(),
+        cluster: None,
+        advertise: address.into(),
+        data_bytes_max: 0,
+        known: KnownMembers { members: Arc::new(members), ..KnownMembers::default() },
+        http_url: String::new(),
+        hold: None,
+    };
+    plain_config(me, shared, limits)
 }
 
 impl PressedNode {
@@ -159,14 +133,11 @@ impl PressedNode {
         let first_poll = kernel.lock().next_poll();
         let host =
             Arc::new(Host { kernel: kernel.clone(), process: PROCESS, ip: NODE_IP, on_call: loop_thread::on_call });
-        let (config, listeners) = (net_config(&shared, NetLimits::default()), vec![host.listen(OWN_PORT)]);
-        let first = Net::on(host.clone(), config, listeners, Box::new(ToWorld), PeerCredit::default()).unwrap();
-        let (own, own_mailboxes) = loop_thread::with_further_loops(first, mix.net_threads);
-        let (http, http_mailboxes) =
-            loop_thread::with_further_loops(first_http_loop(host, &shared, &own[0]), mix.net_threads);
-        let mailboxes = Mailboxes::new(&own, own_mailboxes);
-        mailboxes.http.set(http_mailboxes).unwrap();
-        let threads = own.into_iter().chain(http).map(|net| PressedLoop {
+        let limits = [NetLimits::default(), port_limits(NetLimits::default().connections_max)];
+        let configs = limits.map(|limits| net_config(&shared, limits));
+        let (loops, mailboxes) =
+            build_loops(host, configs, &PeerCredit::default(), mix.net_threads, Duration::from_secs(10));
+        let threads = loops.into_iter().map(|(net, _)| PressedLoop {
             thread: LoopThread::new(net, NodeId::new(1).unwrap(), NetLimits::default(), kernel.clone()),
             wakes_at: 0,
             buffered_bytes: 0,

@@ -103,6 +103,11 @@ impl<T> FairQueue<T> {
         self.len() == 0
     }
 
+    /// The items, in no particular order.
+    pub fn iter(&self) -> impl Iterator<Item = &T> {
+        self.items.iter().flatten()
+    }
+
     /// Adds an item. Its flow pays `cost` when the item is served. The cost may be an estimate: see
     /// [`FairQueue::charge`].
     pub fn push(&mut self, flow: Flow, cost: u64, item: T) -> QueuePosition {

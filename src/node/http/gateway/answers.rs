@@ -114,3 +114,15 @@ impl OpenMessage {
         out.extend(["\"", &field.name, if field.is_repeated() { "\":[" } else { "\":" }]);
     }
 }
+
+#[cfg(feature = "mutants")]
+impl JsonWriter {
+    pub fn check_invariants(&self) {
+        let Some((innermost, outer)) = self.open.split_last() else { return };
+        assert!(innermost.rest_bytes > 0, "a complete message is open at depth {}", outer.len());
+        for open in outer {
+            let field_type = open.last_field.map(FieldDescriptor::field_type);
+            assert!(matches!(field_type, Some(FieldType::Message(_))), "a message is open outside a field for it");
+        }
+    }
+}

@@ -79,6 +79,7 @@ pub struct GatewayCall {
     awaits_memory_until: Option<Moment>,
     pauses_until: Option<Moment>,
     sweep_at: Option<Moment>,
+    /// The status of the call. The step that sets it also completes the response.
     end: Option<Result<(), CallError>>,
 }
 
@@ -314,6 +315,24 @@ impl GatewayCall {
             write!(out.body(), "{:x}\r\n{text}\r\n", text.len()).expect("the buffer grows");
         } else {
             out.body().extend_from_slice(text.as_bytes());
+        }
+    }
+}
+
+#[cfg(feature = "mutants")]
+impl GatewayCall {
+    /// Holds after each step that has not completed the response.
+    pub fn check_invariants(&self) {
+        let method = self.call.method().name();
+        self.writer.check_invariants();
+        assert!(self.end.is_none(), "{method} has ended with {:?}, and its response is open", self.end);
+        assert!(self.meter.is_some(), "{method} runs without a meter");
+        assert!(self.sweep_at.is_some(), "{method} runs without a sweep");
+        assert!(!self.call.has_ended() || self.call.is_ready(), "{method} has lost its status");
+        let (reserved_bytes, capacity) = (self.reserved_text_bytes, self.text.capacity());
+        assert!(reserved_bytes <= capacity, "{method} has reserved {reserved_bytes} bytes, and counts {capacity}");
+        if self.shape.has_output_stream() {
+            assert_eq!((reserved_bytes, self.awaits_memory_until), (0, None), "the stream {method} gathers its text");
         }
     }
 }

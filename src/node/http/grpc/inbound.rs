@@ -265,6 +265,33 @@ fn check_prefix(flags: u8, bytes: usize, compression: Compression) -> Result<(),
     Ok(())
 }
 
+#[cfg(feature = "mutants")]
+impl Inbound {
+    /// Whether the next run of the stream would find input to pass on or to count.
+    pub fn needs_run(&self) -> bool {
+        self.has_complete_message() || self.uncounted_bytes > 0
+    }
+
+    pub fn passed_bytes(&self) -> usize {
+        self.passed_bytes
+    }
+
+    fn has_complete_message(&self) -> bool {
+        self.next_message_bytes().is_some_and(|bytes| bytes <= self.input.len())
+    }
+
+    pub fn check_invariants(&self) {
+        let held_bytes = self.held_bytes();
+        assert!(self.phase != InputPhase::Failed || held_bytes == 0, "failed input keeps {held_bytes} bytes");
+        assert!(self.has_passed || self.passed_bytes == 0, "{} bytes have passed without a message", self.passed_bytes);
+        assert!(
+            !self.decompresses_to_large || (self.has_complete_message() && self.is_next_compressed()),
+            "{} bytes of input begin with no compressed message, but wait for memory",
+            self.input.len()
+        );
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

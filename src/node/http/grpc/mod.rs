@@ -15,6 +15,7 @@ use bytes::BytesMut;
 pub use headers::{GrpcHead, parse_timeout};
 use inbound::{Inbound, InputState};
 use raftkv_api::{CapacityLimit, ErrorCode};
+use raftkv_base::guard::asserting;
 use raftkv_etcd::{Call, CallError, CallProgress, CallShape, Code, Method};
 use raftkv_http2::HeaderBlock;
 use raftkv_net::{LACKS_MEMORY, UploadClass};
@@ -56,7 +57,7 @@ enum CallPhase {
 }
 
 /// How much of the response HTTP/2 has got.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Response {
     Unsent,
     /// The headers.
@@ -166,6 +167,7 @@ impl GrpcStream {
             CallProgress::Waits => {}
             CallProgress::Pauses => run.must_pause = true,
             CallProgress::Ended(end) => {
+                debug_assert!(self.is_running() || !asserting(), "stream {} gets a second status", run.id);
                 if let Some(meter) = self.meter.take() {
                     meter.end(&end, run.node.context);
                 }
@@ -178,6 +180,11 @@ impl GrpcStream {
             run.http2.consume(run.id, self.inbound.take_passed_bytes());
         }
         let sent_bytes = self.call.output().len() - unsent_bytes;
+        debug_assert!(
+            sent_bytes == 0 || !(must_wait || self.response == Response::Complete) || !asserting(),
+            "stream {} writes {sent_bytes} bytes under backpressure or after its trailers",
+            run.id
+        );
         run.work_bytes += sent_bytes;
         run.node.context.call_counters().count_traffic(received_bytes, sent_bytes);
         self.pass_output(run);
@@ -239,6 +246,42 @@ impl GrpcStream {
                 self.response = Response::Begun;
                 http2.respond(*id, headers::RESPONSE);
             }
+        }
+    }
+}
+
+#[cfg(feature = "mutants")]
+impl GrpcStream {
+    /// Whether the stream has work that no further event would start.
+    pub fn needs_run(&self) -> bool {
+        let awaits_message = self.is_range() && self.inbound.awaits_first_bytes();
+        self.inbound.needs_run() || (matches!(self.phase, CallPhase::New) && !awaits_message)
+    }
+
+    pub fn check_invariants(&self) {
+        let (method, response, unsent_bytes) = (self.call.method().name(), self.response, self.call.output_bytes());
+        self.inbound.check_invariants();
+        assert!(unsent_bytes == 0 || response == Response::Begun, "{method} has {unsent_bytes} bytes in {response:?}");
+        assert!(self.is_running() || self.meter.is_none(), "{method} has a meter, and does not run");
+        match &self.phase {
+            CallPhase::New => assert_eq!(response, Response::Unsent, "{method} has responded before its first run"),
+            CallPhase::Running => self.check_running(),
+            CallPhase::Ended(end) => {
+                assert!(self.call.has_ended(), "{method} runs after its status {end:?}");
+                assert_ne!(response, Response::Unsent, "{method} withholds its status {end:?}");
+            }
+        }
+    }
+
+    fn check_running(&self) {
+        let method = self.call.method().name();
+        assert_ne!(self.response, Response::Complete, "{method} runs after its trailers");
+        if self.call.has_ended() {
+            return assert!(self.call.is_ready(), "{method} has lost its status");
+        }
+        assert!(self.meter.is_some() && self.refusal.is_none(), "{method} runs without admission");
+        if self.shape.has_input_stream() && self.call.unread_bytes() == 0 {
+            assert_eq!(self.inbound.passed_bytes(), 0, "{method} has read its messages, and renews no window");
         }
     }
 }

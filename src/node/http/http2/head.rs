@@ -129,3 +129,14 @@ impl PlainHead {
         self.is_malformed |= !is_valid || value.iter().any(|byte| b"\0\r\n".contains(byte));
     }
 }
+
+#[cfg(feature = "mutants")]
+impl RequestHead {
+    pub fn check_invariants(&self) {
+        let (stream, authority_bytes) = (self.stream, self.authority.len());
+        assert!(authority_bytes < HTTP_HEAD_BYTES_MAX, "stream {stream} keeps an authority of {authority_bytes} bytes");
+        // One further header shows that the request has too many.
+        let headers = self.plain.as_ref().map_or(0, |plain| plain.headers.count());
+        assert!(headers <= HTTP_HEADERS_MAX + 1, "stream {stream} keeps {headers} headers");
+    }
+}

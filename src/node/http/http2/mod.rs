@@ -40,6 +40,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use raftkv_api::{CloseReason, ReplyResult};
+use raftkv_base::guard::asserting;
 use raftkv_base::{Moment, lowered};
 use raftkv_http2::{Broken, Connection, Http2Settings, StreamId};
 use raftkv_interthread::client_shares::ClientActivity;
@@ -81,7 +82,9 @@ pub struct Http2Connection {
     /// The streams that run again after the next pause. They wait for a leader, for memory, or for the end of the
     /// backpressure.
     pausing: Vec<StreamId>,
+    /// It is set exactly while `pausing` has entries.
     pauses_until: Option<Moment>,
+    /// Each step sets it while a stream is open, or while the connection may have to return a part of a shared sum.
     sweep_at: Option<Moment>,
     /// The last step with input or with an open stream.
     active_at: Moment,
@@ -352,6 +355,11 @@ impl MultiplexedProtocol for Http2Connection {
         self.site.shared.memory.reserved_bytes.replace(&mut self.reserved_bytes, 0);
         self.site.wide_window_bytes.replace(&mut self.windows.offered_bytes, 0);
         self.cancel_closed(context);
+        debug_assert!(
+            (self.streams.held_bytes() == 0 && !self.streams.has_long_lived()) || !asserting(),
+            "a closed connection counts streams with {} bytes",
+            self.streams.held_bytes()
+        );
     }
 
     fn has_work(&self) -> bool {
@@ -426,5 +434,65 @@ impl MultiplexedProtocol for Http2Connection {
     fn delays_drain(&self) -> bool {
         let streams = &self.streams;
         self.end.is_none() && (!streams.has_gone_away || streams.has_short_lived() || streams.has_contender())
+    }
+
+    #[cfg(feature = "mutants")]
+    fn check_invariants(&self) {
+        self.known_users.check_invariants();
+        self.last_user.check_between_requests();
+        self.streams.check_invariants(&self.pausing, &self.site);
+        self.windows.check_invariants(&self.site.wide_window_bytes);
+        assert!(!self.withholds_settings || self.streams.is_empty(), "a request waits behind the withheld settings");
+        self.check_reservation();
+        self.check_wake_ups();
+    }
+
+    #[cfg(feature = "mutants")]
+    fn check_idle(&self) {
+        self.site.check_idle();
+    }
+}
+
+#[cfg(feature = "mutants")]
+impl Http2Connection {
+    fn check_reservation(&self) {
+        let uploads = &self.streams.uploads;
+        let (own_bytes, node_bytes) = (self.reserved_bytes, self.site.shared.memory.reserved_bytes.get());
+        assert!(own_bytes <= node_bytes, "a connection reserves {own_bytes} bytes, and its node {node_bytes}");
+        // Uploads begin only in a step, but may end after it.
+        assert!(
+            own_bytes.max(uploads.admitted.bytes) <= self.admitted_bytes,
+            "the last step has noted {} admitted bytes, beside a reservation of {own_bytes} and {:?}",
+            self.admitted_bytes,
+            uploads.admitted
+        );
+    }
+
+    fn check_wake_ups(&self) {
+        let (streams, until) = (&self.streams, self.pauses_until);
+        assert_eq!(until.is_some(), !self.pausing.is_empty(), "the streams {:?} pause until {until:?}", self.pausing);
+        // A stream that has opened since the last step is still ready.
+        let has_waiting_streams = !streams.is_empty() && streams.ready.is_empty();
+        let may_become_idle = self.windows.needs_sweep() && !self.has_new_input;
+        assert!(
+            self.sweep_at.is_some() || !(has_waiting_streams || may_become_idle || self.admitted_bytes > 0),
+            "no sweep is due; streams wait: {has_waiting_streams}, wide and active: {may_become_idle}, admitted bytes: {}",
+            self.admitted_bytes
+        );
+        if self.end.is_some() || self.withholds_settings {
+            return;
+        }
+        let (ready, canceled) = (streams.ready.len(), streams.canceled.len());
+        assert!(
+            self.has_work() || (ready + canceled == 0 && !self.http2.wants_to_send()),
+            "frames, {ready} ready streams or {canceled} canceled calls get no step"
+        );
+        let has_timer = until.is_some() || self.sweep_at.is_some();
+        assert_eq!(
+            self.wakes_at().is_some(),
+            has_timer,
+            "the pause {until:?} or the sweep {:?} is lost",
+            self.sweep_at
+        );
     }
 }

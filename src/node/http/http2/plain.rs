@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use raftkv_api::ReplyResult;
+use raftkv_base::guard::asserting;
 use raftkv_base::{Moment, lowered};
 use raftkv_http2::{Header, HeaderBlock};
 use raftkv_wire::input;
@@ -37,6 +38,7 @@ const SHORT_BODY_BYTES: usize = 8 * 1024;
 pub struct PlainStream {
     phase: PlainPhase,
     class: TrafficClass,
+    /// It has an open request exactly in the phase `Answering`.
     exchange: HttpExchange,
     output: PlainOutput,
     /// False for a request with the method HEAD.
@@ -65,12 +67,14 @@ struct PartialRequest {
 
 #[derive(Default)]
 struct PlainOutput {
+    /// The run that sets the head also passes it to HTTP/2.
     unsent_head: Option<HttpResponse>,
     body: BytesMut,
 }
 
 impl ResponseSink for PlainOutput {
     fn begin(&mut self, head: HttpResponse) {
+        debug_assert!(self.unsent_head.is_none() || !asserting(), "a response gets a second head");
         self.unsent_head = Some(head);
     }
 
@@ -161,6 +165,10 @@ impl PlainStream {
 
     pub fn output(&mut self) -> &mut BytesMut {
         &mut self.output.body
+    }
+
+    pub fn output_bytes(&self) -> usize {
+        self.output.body.len()
     }
 
     pub fn held_bytes(&self) -> usize {
@@ -286,6 +294,11 @@ impl PlainStream {
                 run.must_pause = until <= run.node.context.port.unpaused_time() + PAUSE;
             }
             HttpProgress::Responds(mut response) => {
+                debug_assert!(
+                    (self.output.body.is_empty() && !self.exchange.is_streaming()) || !asserting(),
+                    "stream {} gets a second response",
+                    run.id
+                );
                 self.output.body = response.body.take().filter(|_| self.wants_body).unwrap_or_default().into();
                 self.output.begin(response);
                 self.phase = if self.has_input_ended { PlainPhase::Answered } else { PlainPhase::Lingering };
@@ -309,6 +322,40 @@ impl PlainStream {
             run.http2.respond_and_end(run.id, &headers);
         } else {
             run.http2.respond(run.id, HeaderBlock::Borrowed(&headers));
+        }
+    }
+}
+
+#[cfg(feature = "mutants")]
+impl PlainStream {
+    pub fn check_invariants(&self, site: &crate::Site) {
+        assert!(self.output.unsent_head.is_none(), "the head of a response is not passed to HTTP/2");
+        match &self.phase {
+            PlainPhase::Receiving(partial) => {
+                self.exchange.check_unused();
+                let body_bytes = self.incomplete_bytes().max(partial.declared_bytes.unwrap_or(0));
+                assert!(body_bytes <= HTTP_BODY_BYTES_MAX, "a stream takes a body of {body_bytes} bytes");
+                assert_eq!((self.output_bytes(), self.wakes_at), (0, None), "an answer precedes its request");
+            }
+            PlainPhase::Answering => {
+                self.exchange.check_open(site);
+                assert!(
+                    self.wakes_at.is_none() || !self.exchange.can_step(),
+                    "a request can continue, and waits until {:?}",
+                    self.wakes_at
+                );
+            }
+            PlainPhase::Lingering | PlainPhase::Answered | PlainPhase::Aborted => self.exchange.check_ended(),
+        }
+    }
+
+    /// Whether the stream has work that no further event would start.
+    pub fn needs_run(&self) -> bool {
+        match &self.phase {
+            PlainPhase::Receiving(partial) => self.has_input_ended || partial.request.is_err() || partial.owes_continue,
+            PlainPhase::Answering => self.exchange.awaits_memory(),
+            PlainPhase::Lingering => self.has_input_ended,
+            PlainPhase::Answered | PlainPhase::Aborted => false,
         }
     }
 }

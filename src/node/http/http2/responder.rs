@@ -185,3 +185,28 @@ impl Responder {
         }
     }
 }
+
+#[cfg(feature = "mutants")]
+impl Responder {
+    pub fn output_bytes(&self) -> usize {
+        match self {
+            Responder::Grpc(stream) => stream.call.output_bytes(),
+            Responder::Plain(stream) => stream.output_bytes(),
+        }
+    }
+
+    /// Whether the stream has work that no further event would start. Such a stream must be ready or pausing.
+    pub fn needs_run(&self) -> bool {
+        match self {
+            Responder::Grpc(stream) => stream.needs_run(),
+            Responder::Plain(stream) => stream.needs_run(),
+        }
+    }
+
+    pub fn check_invariants(&self, site: &crate::Site) {
+        match self {
+            Responder::Grpc(stream) => stream.check_invariants(),
+            Responder::Plain(stream) => stream.check_invariants(site),
+        }
+    }
+}

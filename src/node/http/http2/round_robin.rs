@@ -16,6 +16,7 @@ const QUANTUM_BYTES: usize = 32 * 1024;
 
 #[derive(Default)]
 pub struct Round {
+    /// Lists each stream with [`Quantum::has_yielded`] once. A listed stream may have closed meanwhile.
     yielded: Vec<StreamId>,
     newest_stream: StreamId,
     /// The newest stream at the time of the round's first yield. Later streams belong to the next round.
@@ -69,5 +70,21 @@ impl Round {
     /// Ends the round. Returns the streams that have yielded, and so need a new quantum.
     pub fn end(&mut self) -> Vec<StreamId> {
         std::mem::take(&mut self.yielded)
+    }
+}
+
+#[cfg(feature = "mutants")]
+impl Round {
+    /// `quantum_of` finds the quantum in a stream.
+    pub fn check_invariants<T>(&self, streams: &super::table::StreamTable<T>, quantum_of: impl Fn(&T) -> &Quantum) {
+        let newest = self.newest_stream;
+        assert!(self.last_member <= newest, "the round ends with stream {}, after {newest}", self.last_member);
+        streams.check_list("yielded", &self.yielded, |stream| quantum_of(stream).has_yielded);
+        let quantum_bytes = lowered!("stream_quantum_bytes", QUANTUM_BYTES);
+        for (id, stream) in streams.iter() {
+            let Quantum { sent_bytes, has_yielded } = *quantum_of(stream);
+            assert!(id <= newest, "the round knows only the streams up to {newest}, and {id} is open");
+            assert!(!has_yielded || sent_bytes >= quantum_bytes, "stream {id} has yielded after {sent_bytes} bytes");
+        }
     }
 }

@@ -61,16 +61,17 @@ pub struct Stream {
     /// See `stalls.rs`.
     pub owing_sweeps: u32,
     pub read_silence: ReadSilence,
-    /// The output that comes before the bytes in the responder's buffer.
+    /// The output that comes before the bytes in the responder's buffer. That buffer is not empty while this output waits.
     pub shared_output: SharedOutput,
     /// The bytes that were sent from the responder's buffer. They take memory until that buffer is empty.
     sent_bytes: usize,
     quantum: Quantum,
-    /// The memory that this stream has added to the totals.
+    /// The memory that this stream has added to the totals. It equals [`Stream::memory`], except that a new stream counts nothing
+    /// until its first input or run.
     pub counted: StreamMemory,
 }
 
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StreamMemory {
     bytes: usize,
     /// The part of `bytes` for the answer.
@@ -116,19 +117,20 @@ impl Stream {
         bytes
     }
 
-    fn recount(&mut self, totals: &mut [StreamMemory; 2]) {
+    #[inline(always)]
+    fn memory(&self) -> StreamMemory {
         let own_bytes = STREAM_OVERHEAD_BYTES + self.sent_bytes;
-        let mut held = match &mut self.responder {
+        let mut held = match &self.responder {
             Responder::Grpc(stream) => StreamMemory {
                 bytes: own_bytes + stream.call.held_bytes() + stream.inbound.held_bytes(),
                 reply_bytes: self.sent_bytes + stream.call.reply_bytes(),
-                unsent_bytes: self.shared_output.len() + stream.output().len(),
+                unsent_bytes: self.shared_output.len() + stream.call.output_bytes(),
                 unreserved_bytes: stream.inbound.incomplete_bytes(),
             },
             Responder::Plain(stream) => StreamMemory {
                 bytes: own_bytes + stream.held_bytes(),
                 reply_bytes: self.sent_bytes + stream.reply_bytes(),
-                unsent_bytes: (self.shared_output.len() + stream.output().len()).min(PLAIN_UNSENT_BYTES_MAX),
+                unsent_bytes: (self.shared_output.len() + stream.output_bytes()).min(PLAIN_UNSENT_BYTES_MAX),
                 unreserved_bytes: stream.incomplete_bytes(),
             },
         };
@@ -137,6 +139,11 @@ impl Stream {
             held.bytes += self.upload.reserved_bytes.saturating_sub(request_bytes);
             held.unreserved_bytes = request_bytes.saturating_sub(self.upload.reserved_bytes);
         }
+        held
+    }
+
+    fn recount(&mut self, totals: &mut [StreamMemory; 2]) {
+        let held = self.memory();
         totals[self.class as usize].replace(std::mem::replace(&mut self.counted, held), held);
     }
 
@@ -350,5 +357,56 @@ impl Streams for OpenStreams {
         }
         stream.after_change(id, &mut self.totals, &mut self.ready);
         true
+    }
+}
+
+#[cfg(feature = "mutants")]
+impl Stream {
+    /// Whether the stream will run again without a further event.
+    pub fn is_scheduled(&self) -> bool {
+        self.is_ready || self.is_pausing
+    }
+
+    fn check_invariants(&self, id: StreamId, site: &crate::Site) {
+        let responder = &self.responder;
+        responder.check_invariants(site);
+        assert_eq!(self.class as usize, responder.class() as usize, "stream {id} has changed its class");
+        assert!(self.is_long_lived || !responder.is_long_lived(), "stream {id} does not count as long-lived");
+        let is_new = self.is_ready && self.counted == StreamMemory::default();
+        if !is_new {
+            assert_eq!(self.counted, self.memory(), "the memory of stream {id} differs from a recount");
+        }
+        assert!(self.counted.reply_bytes <= self.counted.bytes, "stream {id} counts {:?}", self.counted);
+        if responder.output_bytes() == 0 {
+            assert_eq!(self.sent_bytes, 0, "stream {id} counts the sent bytes of an empty buffer");
+            assert_eq!(self.shared_output.len(), 0, "stream {id} would end before its shared output");
+        }
+        let has_work = responder.needs_run() || (responder.is_ready() && self.shared_output.is_empty());
+        assert!(self.is_scheduled() || !has_work, "stream {id} has work, and is neither ready nor pausing");
+    }
+}
+
+#[cfg(feature = "mutants")]
+impl OpenStreams {
+    /// `pausing` is the connection's list of pausing streams.
+    pub fn check_invariants(&self, pausing: &[StreamId], site: &crate::Site) {
+        self.all.check_invariants();
+        self.all.check_list("ready", &self.ready, |stream| stream.is_ready);
+        self.all.check_list("pausing", pausing, |stream| stream.is_pausing);
+        self.head.check_invariants();
+        self.uploads.check_invariants(&self.all);
+        self.round.check_invariants(&self.all, |stream| &stream.quantum);
+        let (mut totals, mut long_lived) = ([StreamMemory::default(); 2], 0);
+        for (id, stream) in self.all.iter() {
+            stream.check_invariants(id, site);
+            totals[stream.class as usize].replace(StreamMemory::default(), stream.counted);
+            long_lived += usize::from(stream.is_long_lived);
+        }
+        assert_eq!(self.totals, totals, "the memory of the streams differs from a recount");
+        assert_eq!(self.long_lived, long_lived, "the long-lived streams differ from a recount");
+        for (id, responder) in &self.canceled {
+            assert!(responder.is_running() && self.all.get(*id).is_none(), "stream {id} is canceled by mistake");
+            assert_eq!(responder.output_bytes(), 0, "the closed stream {id} keeps its output");
+        }
     }
 }

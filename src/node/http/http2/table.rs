@@ -77,6 +77,41 @@ impl<T> StreamTable<T> {
     }
 }
 
+#[cfg(feature = "mutants")]
+impl<T> StreamTable<T> {
+    pub fn get(&self, id: StreamId) -> Option<&T> {
+        Some(&self.0[self.find(id).ok()?].1)
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (StreamId, &T)> {
+        self.0.iter().map(|(id, stream)| (*id, stream))
+    }
+
+    pub fn check_invariants(&self) {
+        for ((older, _), (newer, _)) in self.iter().zip(self.iter().skip(1)) {
+            assert!(older < newer, "stream {older} precedes stream {newer} in the table");
+        }
+        let (capacity, streams) = (self.0.capacity(), self.len());
+        assert!(capacity <= KEPT_CAPACITY.max(4 * streams), "{streams} streams keep a table for {capacity}");
+    }
+
+    /// Panics unless the open streams in `list` are those with the flag. The list may also hold closed streams.
+    pub fn check_list<'a>(
+        &self,
+        name: &str,
+        list: impl IntoIterator<Item = &'a StreamId>,
+        has_flag: impl Fn(&T) -> bool,
+    ) {
+        let mut listed = 0;
+        for (id, stream) in list.into_iter().filter_map(|id| Some((id, self.get(*id)?))) {
+            assert!(has_flag(stream), "stream {id} is listed as {name}, and lacks that flag");
+            listed += 1;
+        }
+        let flagged = self.values().filter(|stream| has_flag(stream)).count();
+        assert!(listed == flagged, "{listed} open streams are listed as {name}, and {flagged} have that flag");
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;

@@ -32,6 +32,8 @@ fn settle(connection: &mut Http2Connection, dispatcher: &mut Dispatcher, now: Mo
     loop {
         connection
             .advance(&mut BytesMut::new(), &mut RequestContext::new(dispatcher, id, port, &|| now, Remote::LOCAL));
+        #[cfg(feature = "mutants")]
+        connection.check_invariants();
         if !connection.has_work() {
             return;
         }

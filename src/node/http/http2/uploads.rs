@@ -13,6 +13,7 @@
 //! input fills the port's memory, only the oldest waiting upload of each connection stays, and the loop stops reading.
 
 use raftkv_api::{CapacityLimit, Error, ErrorCode};
+use raftkv_base::guard::asserting;
 use raftkv_base::lowered;
 use raftkv_http2::{Connection, StreamId};
 use raftkv_interthread::memory_shares::MODERATE_BYTES;
@@ -22,7 +23,7 @@ use super::DATA_FRAME_BYTES_MAX;
 use crate::limits::GRPC_CONNECTION_BYTES_MAX;
 
 /// A request of which only a part has arrived.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Upload {
     pub bytes: usize,
     pub arrived_bytes: usize,
@@ -43,11 +44,11 @@ pub struct Uploads {
     reserved_bytes: usize,
     /// Tells the loop that the upload which has a place in its queue has ended.
     request_number: u64,
-    /// The upload that gets its reservation in increments.
+    /// The upload that gets its reservation in increments. All other admitted uploads have their whole reservation.
     incremental: Option<StreamId>,
     /// That upload, while it needs its next increment.
     pub awaiting_increment: Option<StreamId>,
-    /// Younger large uploads wait behind this one, so that it can't starve.
+    /// Younger large uploads wait behind this one, so that it can't starve. Its stream is ready or pausing.
     oldest_waiting: Option<StreamId>,
 }
 
@@ -81,6 +82,7 @@ impl Uploads {
             return Ok(false);
         }
         if open_bytes < own.reserved_bytes {
+            debug_assert!(own.exists() || !asserting(), "stream {id} gets a wider window without admission");
             // The margin lets a client pad its last frame, or show that its body exceeds the announced length.
             let margin_bytes = if own.reserved_bytes == upload.bytes { frame_bytes() } else { 0 };
             http2.open_window(id, own.reserved_bytes - upload.arrived_bytes + margin_bytes);
@@ -116,6 +118,7 @@ impl Uploads {
             context.port.memory.request_bytes += upload.bytes - upload.arrived_bytes;
         } else if has_turn && self.admitted.bytes == 0 {
             *own = AdmittedUpload { upload, reserved_bytes: 0 };
+            debug_assert!(self.incremental.is_none() || !asserting(), "stream {id} is a second incremental upload");
             self.incremental = Some(id);
         } else if !is_oldest && context.port.memory.are_windows_full() {
             context.shared().refusals.count(CapacityLimit::Buffers);
@@ -179,5 +182,42 @@ impl Uploads {
             missing_bytes: Some(self.admitted.bytes - self.admitted.arrived_bytes),
             unreserved_bytes: Some(unreserved_bytes),
         }
+    }
+}
+
+#[cfg(feature = "mutants")]
+impl Uploads {
+    pub fn check_invariants(&self, streams: &super::table::StreamTable<Box<super::streams::Stream>>) {
+        let (mut recounted, mut reserved_bytes) = (Upload::default(), 0);
+        for (id, stream) in streams.iter() {
+            self.check_upload(id, &stream.upload);
+            recounted.bytes += stream.upload.upload.bytes;
+            recounted.arrived_bytes += stream.upload.upload.arrived_bytes;
+            reserved_bytes += stream.upload.reserved_bytes;
+        }
+        assert_eq!(self.admitted, recounted, "the admitted uploads differ from a recount");
+        assert_eq!(self.reserved_bytes, reserved_bytes, "the reservations of the uploads differ from a recount");
+        if let Some(id) = self.incremental {
+            assert!(
+                streams.get(id).is_some_and(|stream| stream.upload.exists()),
+                "the incremental upload {id} has ended"
+            );
+        }
+        if let Some(id) = self.awaiting_increment {
+            assert_eq!(self.incremental, Some(id), "another upload than the incremental one awaits an increment");
+        }
+        if let Some(id) = self.oldest_waiting {
+            let tries_again = streams.get(id).is_some_and(|stream| !stream.upload.exists() && stream.is_scheduled());
+            assert!(tries_again, "uploads wait behind stream {id}, which seeks no admission");
+        }
+    }
+
+    fn check_upload(&self, id: StreamId, own: &AdmittedUpload) {
+        let AdmittedUpload { upload, reserved_bytes } = *own;
+        assert!(upload.arrived_bytes < upload.bytes.max(1), "stream {id} keeps the complete {upload:?}");
+        assert!(
+            reserved_bytes == upload.bytes || (reserved_bytes < upload.bytes && self.incremental == Some(id)),
+            "stream {id} reserves {reserved_bytes} bytes for {upload:?}"
+        );
     }
 }

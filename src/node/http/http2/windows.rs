@@ -30,7 +30,7 @@ const NEW_CLIENT_BYTES: usize = 8 * ACTIVE_BYTES_MIN;
 pub struct ReceiveWindows {
     pub small_stream_bytes: usize,
     is_wide: bool,
-    /// The connection's part of the share for wide windows.
+    /// The connection's part of the share for wide windows. It is 0 unless `is_wide`.
     pub offered_bytes: usize,
     /// The client's input. Each sweep of the connection halves it.
     pub recent_bytes: usize,
@@ -82,6 +82,20 @@ impl ReceiveWindows {
     /// Whether the client may lose its part of the share when it becomes idle.
     pub fn needs_sweep(&self) -> bool {
         self.offered_bytes > 0 && self.recent_bytes >= ACTIVE_BYTES_MIN
+    }
+}
+
+#[cfg(feature = "mutants")]
+impl ReceiveWindows {
+    pub fn check_invariants(&self, offered: &SharedSum) {
+        let (small_bytes, own_bytes, port_bytes) = (self.small_stream_bytes, self.offered_bytes, offered.get());
+        assert!(
+            small_bytes.is_power_of_two() && (WINDOW_BYTES_MIN..=GRPC_STREAM_WINDOW_BYTES).contains(&small_bytes),
+            "the small window has {small_bytes} bytes"
+        );
+        let widening_bytes = if self.is_wide { GRPC_STREAM_WINDOW_BYTES - small_bytes } else { 0 };
+        assert_eq!(own_bytes, widening_bytes, "a connection's part of the wide windows differs from its window");
+        assert!(own_bytes <= port_bytes, "a connection has widened by {own_bytes} bytes, and its port by {port_bytes}");
     }
 }
 

@@ -20,6 +20,7 @@ pub struct BoundedCache<Name, Note> {
     by_name: BTreeMap<Name, (u64, Bytes, Note)>,
     /// The names by their insertion numbers, so the oldest entry comes first.
     by_age: BTreeMap<u64, Name>,
+    /// The memory of all entries. It is at most `bytes_max`.
     bytes: usize,
     bytes_max: usize,
 }
@@ -52,5 +53,15 @@ impl<Name: Ord + Clone, Note> BoundedCache<Name, Note> {
             self.by_age.remove(&age);
             self.bytes -= bytes.len() + ENTRY_OVERHEAD_BYTES;
         }
+    }
+}
+
+#[cfg(any(test, feature = "mutants"))]
+impl<Name: Ord, Note> BoundedCache<Name, Note> {
+    pub fn check_invariants(&self) {
+        assert_eq!(self.by_age.len(), self.by_name.len(), "the entries of a cache by age and by name");
+        let bytes: usize = self.by_name.values().map(|(_, bytes, _)| bytes.len() + ENTRY_OVERHEAD_BYTES).sum();
+        assert_eq!(self.bytes, bytes, "the bytes of a cache");
+        assert!(bytes <= self.bytes_max, "a cache holds {bytes} bytes, but its limit is {}", self.bytes_max);
     }
 }

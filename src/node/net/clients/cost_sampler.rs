@@ -128,6 +128,16 @@ fn ordered_activity(client: &OrderedClient, last_input: Option<&[u8]>) -> Option
     Some(ClientActivity { protocol: pipeline.protocol.name()?, request })
 }
 
+#[cfg(any(test, feature = "mutants"))]
+impl CostSampler {
+    pub fn check_invariants(&self) {
+        assert!(
+            self.until_sample_bytes >= 0 && self.since_activity_bytes < ACTIVITY_GAP_BYTES,
+            "a sample is overdue: {self:?}"
+        );
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -52,10 +52,16 @@ impl Clients {
                     self.tls.note_secret(connection.remote, &connection.transport);
                 }
                 if let Some(reply) = self.meter.try_reply(origin, request, connection.as_deref_mut()) {
+                    #[cfg(any(test, feature = "mutants"))]
+                    self.sent.on_request(origin);
                     own_replies.push((*origin, reply));
                     continue;
                 }
                 *delivered_at = self.meter.on_request(origin, request, connection, *queued_at, now);
+            }
+            #[cfg(any(test, feature = "mutants"))]
+            if let Outgoing::Event { event: FromNet::Request { origin, .. }, .. } = &outgoing {
+                self.sent.on_request(origin);
             }
             self.watches.dispatch(now, outgoing, consensus);
         }
@@ -87,6 +93,11 @@ impl Clients {
     }
 
     pub(super) fn pass_reply(&mut self, table: &mut ConnectionTable, origin: &Origin, reply: Reply, ready: Moment) {
+        // A stopping loop refuses requests itself, and their replies may still come.
+        #[cfg(any(test, feature = "mutants"))]
+        if self.phase == super::LoopPhase::Running {
+            self.sent.on_reply(origin);
+        }
         self.dispatcher.on_reply(origin, reply, &mut TableRecipients { table, ready });
     }
 }

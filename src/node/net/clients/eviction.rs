@@ -210,3 +210,11 @@ impl Clients {
         self.close(table, id, CloseReason::BufferBudgetFull);
     }
 }
+
+#[cfg(any(test, feature = "mutants"))]
+impl EvictionState {
+    /// The count of waits and the time of the last warning may differ from a fresh loop.
+    pub fn check_idle(&self) {
+        assert_eq!(self.exhausted_sweeps, 0, "the exhausted sweeps of an idle loop");
+    }
+}

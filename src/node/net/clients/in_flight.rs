@@ -38,6 +38,7 @@ pub struct InFlightRequests {
     /// its own range of numbers.
     first_slot: u32,
     table: Vec<InFlightRequest>,
+    /// Between two turns, each slot is free, or belongs to a request without a reply.
     free: Vec<u32>,
     /// The slots of the requests whose replies have arrived in this *turn* (one pass through the event loop).
     replied: Vec<u32>,
@@ -266,6 +267,27 @@ pub fn lease_timeline(node: NodeId, took: Duration) -> Timeline {
 pub fn add_timeline(trace: &mut Vec<Timeline>, timeline: Timeline) {
     if trace.len() < TRACE_TIMELINES_MAX {
         trace.push(timeline);
+    }
+}
+
+#[cfg(any(test, feature = "mutants"))]
+impl InFlightRequests {
+    /// `origins` are those of all requests without a reply.
+    pub fn check_invariants<'a>(&self, origins: impl Iterator<Item = &'a Origin>) {
+        assert!(self.replied.is_empty(), "the turn has not freed the slots {:?}", self.replied);
+        let (mut timed, mut cost) = (0, 0);
+        for (origin, slot) in origins.filter_map(|origin| Some((origin, origin.in_flight.slot()?))) {
+            let request = slot.checked_sub(self.first_slot).and_then(|index| self.table.get(index as usize));
+            assert_eq!(
+                request.map(|request| request.cost),
+                Some(origin.charge.regular),
+                "the cost in the slot of {origin:?}"
+            );
+            timed += 1;
+            cost += u64::from(origin.charge.regular);
+        }
+        assert_eq!(self.table.len(), self.free.len() + timed, "the slots for {timed} timed requests");
+        assert_eq!(self.cost, cost, "the cost of the timed requests");
     }
 }
 

@@ -97,3 +97,10 @@ impl LatencySampler {
         self.turns_until_due = skipped.max(1);
     }
 }
+
+#[cfg(any(test, feature = "mutants"))]
+impl LatencySampler {
+    pub fn check_invariants(&self) {
+        assert!(self.turns_until_due > 0, "no further turn will be sampled");
+    }
+}

@@ -167,3 +167,12 @@ impl RequestMeter {
         self.in_flight.end_turn(self.stages.last_reading());
     }
 }
+
+#[cfg(any(test, feature = "mutants"))]
+impl RequestMeter {
+    /// `origins` are those of all requests without a reply.
+    pub fn check_invariants<'a>(&self, origins: impl Iterator<Item = &'a Origin>) {
+        self.in_flight.check_invariants(origins);
+        self.latency.check_invariants();
+    }
+}

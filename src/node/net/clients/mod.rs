@@ -21,6 +21,7 @@
 //! | `notifications` | delivers messages to the subscribers of Redis's channels |
 //! | `resp_host`, `bounded_cache` | the state that all connections in Redis's protocol share |
 //! | `watches` | runs the watch engine |
+//! | `invariants` | checks this state in tests |
 
 mod bounded_cache;
 mod budget;
@@ -29,6 +30,8 @@ mod cost_sampler;
 mod delivery;
 pub(crate) mod eviction;
 pub(crate) mod in_flight;
+#[cfg(any(test, feature = "mutants"))]
+mod invariants;
 mod latency_sampler;
 pub(crate) mod lingering;
 mod memory_waits;
@@ -128,6 +131,8 @@ pub struct Clients {
     eviction: EvictionState,
     connection_sizing: BudgetSizing,
     reserve: MemoryReserve,
+    #[cfg(any(test, feature = "mutants"))]
+    sent: crate::dispatcher::invariants::SentRequests,
 }
 
 impl Clients {
@@ -155,6 +160,8 @@ impl Clients {
             eviction: EvictionState::default(),
             connection_sizing: handles.connection_sizing,
             reserve: MemoryReserve::default(),
+            #[cfg(any(test, feature = "mutants"))]
+            sent: Default::default(),
         }
     }
 

@@ -40,6 +40,7 @@ const SKIPPED_SUBSCRIBER_COST_BYTES: usize = 8;
 #[derive(Debug, Default)]
 pub struct NotificationQueue {
     waiting: VecDeque<Notification>,
+    /// The memory of `waiting`.
     bytes: usize,
 }
 
@@ -177,4 +178,12 @@ fn push(
     table.recount_memory(id);
     table.schedule_write(id);
     Ok(())
+}
+
+#[cfg(any(test, feature = "mutants"))]
+impl NotificationQueue {
+    pub fn check_invariants(&self) {
+        let bytes: usize = self.waiting.iter().map(Notification::held_bytes).sum();
+        assert_eq!(self.bytes, bytes, "the bytes of {} queued notifications", self.waiting.len());
+    }
 }

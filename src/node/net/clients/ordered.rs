@@ -20,13 +20,13 @@ use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{Moment, NodeId};
 use raftkv_interthread::events::ConnectionId;
 use raftkv_interthread::status::NodeCondition;
-use raftkv_redis::RespHost;
 use raftkv_wire::Hello;
 
 use crate::clients::budget::TurnBudget;
 use crate::clients::in_flight::{add_timeline, lease_timeline};
 use crate::clients::notifications::subscriber_number;
 use crate::clients::reserve::{Affordability, LACKS_MEMORY, is_for_operators};
+use crate::clients::resp_host::NetHost;
 use crate::clients::{LoopPhase, NextStep};
 use crate::connections::connection::{ConnectionRole, OpenConnection};
 use crate::limits::TURN_READ_COST_BYTES;
@@ -87,7 +87,7 @@ pub struct OrderedPort {
     limits: Arc<NetLimits>,
     counts: Arc<PortCounts>,
     tls: TlsPolicy,
-    resp_host: Arc<dyn RespHost>,
+    resp_host: Arc<NetHost>,
     clock: fn() -> Moment,
     /// The current connection's requests that may start now. All connections reuse this list, so the dispatcher must
     /// empty it before the loop serves the next connection.
@@ -95,7 +95,7 @@ pub struct OrderedPort {
 }
 
 impl OrderedPort {
-    pub fn new(port: &PortHandles, resp_host: Arc<dyn RespHost>) -> OrderedPort {
+    pub fn new(port: &PortHandles, resp_host: Arc<NetHost>) -> OrderedPort {
         OrderedPort {
             node: port.node,
             limits: Arc::clone(&port.limits),
@@ -113,8 +113,7 @@ impl OrderedPort {
 
     pub fn open(&self, id: ConnectionId, remote: IpAddr, dispatcher: &Dispatcher) -> OrderedClient {
         let number = subscriber_number(dispatcher.loop_id(), id);
-        let mut pipeline =
-            RequestPipeline::new(self.node, Arc::clone(&self.limits), Arc::clone(&self.resp_host), number);
+        let mut pipeline = RequestPipeline::new(self.node, Arc::clone(&self.limits), self.resp_host.clone(), number);
         pipeline.admits_redis = !dispatcher.shared().status.conditions.has(NodeCondition::Removed);
         if !dispatcher.shared().served.has_caught_up() {
             pipeline.await_prefixes();
@@ -330,5 +329,18 @@ impl OrderedPort {
         } else {
             NextStep::Wait
         }
+    }
+}
+
+#[cfg(any(test, feature = "mutants"))]
+impl OrderedPort {
+    /// The Redis clients of all loops.
+    pub fn redis_clients(&self) -> usize {
+        self.resp_host.clients()
+    }
+
+    pub fn check_invariants(&self) {
+        assert!(self.pending.is_empty(), "the next connection would get the requests {:?}", self.pending);
+        self.resp_host.check_invariants();
     }
 }

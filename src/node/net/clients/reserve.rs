@@ -36,6 +36,7 @@ pub enum Affordability {
 #[derive(Default)]
 pub(super) struct MemoryReserve {
     /// The oldest connection comes first. Some may have left the reserve.
+    /// The list names each connection that is [`Affordability::InReserve`] once.
     connections: VecDeque<ConnectionId>,
     warnings: WarningLimit,
 }
@@ -90,5 +91,16 @@ impl Clients {
             let finished = self.reserve.connections.iter().find(|id| table.get(**id).is_some_and(is_finished));
             self.close(table, *finished.unwrap_or(&self.reserve.connections[0]), CloseReason::BufferBudgetFull);
         }
+    }
+}
+
+#[cfg(any(test, feature = "mutants"))]
+impl MemoryReserve {
+    pub fn check_invariants(&self, table: &ConnectionTable) {
+        let is_in_reserve = |connection: &OpenConnection| connection.affordability == Affordability::InReserve;
+        let members = self.connections.iter().filter(|id| table.get(**id).is_some_and(is_in_reserve));
+        let count = members.clone().count();
+        assert!(count <= RESERVE_CONNECTIONS_MAX, "the reserve has {count} connections");
+        table.check_list("reserve", members, is_in_reserve);
     }
 }

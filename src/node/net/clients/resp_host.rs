@@ -43,6 +43,11 @@ pub struct HostParts {
 
 /// Creates the host for one node. `unix_ms` returns the time of day.
 pub fn resp_host(parts: HostParts, unix_ms: fn() -> u64) -> Arc<dyn RespHost> {
+    net_host(parts, unix_ms)
+}
+
+/// Like [`resp_host`], with the concrete type.
+pub fn net_host(parts: HostParts, unix_ms: fn() -> u64) -> Arc<NetHost> {
     let state = HostState {
         random: Random::new(parts.seed),
         clients: 0,
@@ -53,7 +58,7 @@ pub fn resp_host(parts: HostParts, unix_ms: fn() -> u64) -> Arc<dyn RespHost> {
     Arc::new(NetHost { parts, unix_ms, state: Mutex::new(state), listing_bytes: SharedSum::default() })
 }
 
-struct NetHost {
+pub struct NetHost {
     parts: HostParts,
     unix_ms: fn() -> u64,
     /// Only the event loops take this lock, and a plain read does not need it.
@@ -178,6 +183,22 @@ impl RespHost for NetHost {
             shared.refusals.count(CapacityLimit::Buffers);
         }
         has_memory
+    }
+}
+
+#[cfg(any(test, feature = "mutants"))]
+impl NetHost {
+    pub fn clients(&self) -> usize {
+        self.state.lock().clients as usize
+    }
+
+    pub fn check_invariants(&self) {
+        let state = self.state.lock();
+        state.cursors.check_invariants();
+        state.scripts.check_invariants();
+        // A connection gives back the bytes of its listing before it leaves the count.
+        let listing_bytes = self.listing_bytes.get();
+        assert!(state.clients > 0 || listing_bytes == 0, "listings hold {listing_bytes} bytes without a client");
     }
 }
 

@@ -127,3 +127,17 @@ impl Clients {
         }
     }
 }
+
+#[cfg(any(test, feature = "mutants"))]
+impl LoopWatches {
+    /// The loop takes its next turn at `wakes_at`, unless an event comes earlier.
+    pub fn check_invariants(&self, wakes_at: Option<Instant>) {
+        assert!(self.replies.is_empty(), "{} pages were not written in their turn", self.replies.len());
+        if let Some(due) = self.deadline() {
+            assert!(
+                wakes_at.is_some_and(|at| at <= due),
+                "the loop wakes at {wakes_at:?}, but a poll is due at {due:?}"
+            );
+        }
+    }
+}

@@ -37,6 +37,7 @@ pub struct ClientMemory {
     buffered_bytes: usize,
     pub counted: CountedMemory,
     pub progress: ClientProgress,
+    /// `Some` at least while `awaits_turn` or `has_had_slow_turn` is set. Only a queued upload is resumed.
     upload: Option<UploadTicket>,
     /// A sweep has found the upload arriving slowly at the front of the queue.
     has_had_slow_turn: bool,
@@ -83,6 +84,7 @@ pub struct Backpressure {
     uploads: UploadQueue,
     /// The clients whose read waits for memory, each with the size of its reply: first the moderate ones, then the large ones.
     waiting_readers: [VecDeque<(ConnectionId, usize)>; 2],
+    /// `Some` at least while a client waits for memory, or the sockets are limited.
     sweep_at: Option<Instant>,
     /// The sweeps for which the sockets still stay limited.
     limited_sweeps: u32,
@@ -444,5 +446,94 @@ impl ConnectionTable {
                 self.make_ready(id);
             }
         }
+    }
+}
+
+#[cfg(any(test, feature = "mutants"))]
+impl ClientMemory {
+    fn check_invariants(&self, id: ConnectionId, connection: &OpenConnection) {
+        let counted = self.counted;
+        assert!(
+            counted.exempt_bytes <= counted.request_bytes && counted.request_bytes <= self.buffered_bytes,
+            "{id:?} counts more than it holds: {self:?}"
+        );
+        assert!(
+            self.upload.is_some() || !(self.awaits_turn || self.has_had_slow_turn),
+            "{id:?} has no queued upload: {self:?}"
+        );
+        if connection.is_peer() {
+            let is_counted = counted.request_bytes + counted.reply_bytes + counted.socket_bytes > 0;
+            assert!(
+                !is_counted && self.upload.is_none() && !self.is_waiting_reader,
+                "the peer {id:?} counts as a client: {self:?}"
+            );
+        } else if connection.is_listed() {
+            // The loop counts the connection again when it serves it.
+        } else if let super::connection::ConnectionRole::Multiplexed(client) = &connection.role {
+            let needs_ticket = self.awaits_window && client.pending_input().bytes > 0;
+            assert!(!needs_ticket || self.upload.is_some(), "nothing will widen the window of {id:?}: {self:?}");
+        } else {
+            assert_eq!(self.buffered_bytes, connection.buffered_bytes(), "the buffers of {id:?}");
+        }
+    }
+}
+
+#[cfg(any(test, feature = "mutants"))]
+impl Backpressure {
+    /// These parts may differ from a fresh loop: the shares and loans, and the figures that only a check of the memory updates. Those are
+    /// the port's backlog, its largest upload, and the published requests and replies.
+    pub fn check_idle(&self) {
+        assert_eq!((self.sweep_at, self.limited_sweeps), (None, 0), "the sweeps of an idle loop");
+        assert!(
+            !self.has_waiting_clients(),
+            "clients wait at an idle loop: {:?}, {:?}",
+            self.uploads,
+            self.waiting_readers
+        );
+        self.ledger.pool.check_idle();
+    }
+}
+
+#[cfg(any(test, feature = "mutants"))]
+impl ConnectionTable {
+    /// The loop takes its next turn at `wakes_at`, unless an event comes earlier.
+    pub(super) fn check_backpressure(&self, wakes_at: Option<Instant>) {
+        let backpressure = &self.backpressure;
+        backpressure.ledger.check_invariants();
+        let mut buffered_bytes = 0;
+        for (id, connection) in self.entries() {
+            connection.memory.check_invariants(id, connection);
+            buffered_bytes += connection.memory.buffered_bytes;
+        }
+        assert_eq!(backpressure.buffered_bytes, buffered_bytes, "the buffers of the loop's connections");
+        backpressure
+            .uploads
+            .check_invariants(self.entries().filter_map(|(id, connection)| Some((id, connection.memory.upload?))));
+        let readers = backpressure.waiting_readers.iter().flatten().map(|(id, _)| id);
+        self.check_list("waiting readers", readers, |connection| connection.memory.is_waiting_reader);
+
+        let Backpressure { sweep_at, limited_sweeps, socket_limit, published, .. } = backpressure;
+        assert!(*limited_sweeps <= CALM_SWEEPS, "the sockets stay limited for {limited_sweeps} sweeps");
+        assert!(*limited_sweeps > 0 || socket_limit.is_none(), "no sweep will lift {socket_limit:?}");
+        let has_waiting_clients = backpressure.has_waiting_clients();
+        let Some(sweep_at) = *sweep_at else {
+            assert!(
+                !has_waiting_clients,
+                "no sweep will resume {:?} and {:?}",
+                backpressure.uploads, backpressure.waiting_readers
+            );
+            assert_eq!(
+                (*limited_sweeps, published.socket_bytes),
+                (0, 0),
+                "the limited sweeps and published sockets without a sweep"
+            );
+            return;
+        };
+        let latest =
+            if backpressure.ledger.loops > 1 && has_waiting_clients { self.now + FREED_MEMORY_RETRY } else { sweep_at };
+        assert!(
+            wakes_at.is_some_and(|at| at <= latest),
+            "the loop wakes at {wakes_at:?}, but must check the memory at {latest:?}"
+        );
     }
 }

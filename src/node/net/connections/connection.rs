@@ -44,6 +44,7 @@ pub struct OpenConnection {
     /// reading until a read shows the end.
     pub input_ended: bool,
     /// The connection is on the *ready list*: it may have input or other work.
+    /// This flag and the next two are set exactly while their list names the connection.
     pub(super) is_on_ready_list: bool,
     /// The connection is on the *write list*: it may have output.
     pub(super) is_on_write_list: bool,
@@ -59,6 +60,7 @@ pub struct OpenConnection {
     /// The bytes that the client has sent since the connection began.
     pub(super) read_bytes: u64,
     /// The time of this connection's earliest entry in the heap of deadlines.
+    /// Unless the connection is on a list, this time is not later than [`OpenConnection::next_check`].
     pub(super) scheduled_check: Option<Instant>,
     /// `Some` if the connection is in the *reserve*: the few extra connections that a full port accepts, so that peers
     /// can still connect. The loop closes the connection at this time, unless a peer's hello has come. A client in the

@@ -212,3 +212,56 @@ impl OpenConnection {
         .min_by_key(|(by, _)| *by)
     }
 }
+
+#[cfg(any(test, feature = "mutants"))]
+impl ConnectionTable {
+    /// The loop takes its next turn at `wakes_at`, unless an event comes earlier.
+    pub(super) fn check_deadlines(&self, wakes_at: Option<Instant>) {
+        let mut scheduled = 0;
+        for (id, connection) in self.entries() {
+            if let Some(by) = connection.scheduled_check {
+                let latest = by.min(self.now + SLEEP_MAX);
+                assert!(
+                    wakes_at.is_some_and(|at| at <= latest),
+                    "the loop wakes at {wakes_at:?}, but must check {id:?} at {latest:?}"
+                );
+                scheduled += 1;
+            }
+            if !connection.is_listed() && !connection.is_peer() {
+                connection.check_deadlines(id, &self.limits);
+            }
+        }
+        let is_current = |Reverse((by, id)): &&Reverse<(Instant, ConnectionId)>| {
+            self.get(*id).is_some_and(|connection| connection.scheduled_check == Some(*by))
+        };
+        // An outdated entry may have the same time as the current one.
+        let entries = self.deadlines.iter().filter(is_current).count();
+        assert!(entries >= scheduled, "{scheduled} connections expect a check, but the heap has {entries}");
+    }
+}
+
+#[cfg(any(test, feature = "mutants"))]
+impl OpenConnection {
+    /// Only for a connection whose deadlines the loop has updated since its last change.
+    fn check_deadlines(&self, id: ConnectionId, limits: &NetLimits) {
+        if let Some(due) = self.next_check(limits) {
+            let scheduled = self.scheduled_check;
+            assert!(
+                scheduled.is_some_and(|by| by <= due),
+                "{id:?} is due at {due:?}, but its check is at {scheduled:?}"
+            );
+        }
+        let output = &self.output_deadline;
+        assert!(output.due.is_none() || self.has_output(), "{id:?} has no output, but {output:?}");
+        assert!(
+            output.due.is_none_or(|(target, _)| output.written < target),
+            "{id:?} keeps the deadline of written output: {output:?}"
+        );
+        let has_input = self.as_ordered().is_some_and(|client| !client.pipeline.input.bytes.is_empty());
+        assert!(
+            self.incomplete_request.is_none() || has_input,
+            "{id:?} has no input, but waits for {:?}",
+            self.incomplete_request
+        );
+    }
+}

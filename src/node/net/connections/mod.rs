@@ -12,10 +12,13 @@
 //! | `deadlines` | the deadlines of the connections |
 //! | `pauses` | detects the time for which the process was stopped |
 //! | `backpressure` | counts the memory of the connections, and makes clients wait for it |
+//! | `invariants` | checks the table in tests |
 
 pub(crate) mod backpressure;
 pub(crate) mod connection;
 mod deadlines;
+#[cfg(any(test, feature = "mutants"))]
+mod invariants;
 pub(crate) mod pauses;
 pub(crate) mod transport;
 pub(crate) mod work_queues;

@@ -438,3 +438,15 @@ impl Security {
         if Arc::ptr_eq(&begun_with, &current) { Ok(()) } else { self.check() }
     }
 }
+
+#[cfg(any(test, feature = "mutants"))]
+impl Transport {
+    pub fn check_invariants(&self) {
+        if let Some(security) = &self.security {
+            assert!(
+                security.unauthenticated.is_none() || security.until.is_some(),
+                "an unauthenticated connection has no deadline: {security:?}"
+            );
+        }
+    }
+}

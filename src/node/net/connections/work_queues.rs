@@ -184,3 +184,19 @@ impl ConnectionTable {
         }
     }
 }
+
+#[cfg(any(test, feature = "mutants"))]
+impl ConnectionTable {
+    pub(super) fn check_work_queues(&self) {
+        let WorkQueues { lists, deferred } = &self.queues;
+        self.check_list("ready list", lists.iter().flat_map(|list| &list.ready), |connection| {
+            connection.is_on_ready_list
+        });
+        self.check_list("write list", lists.iter().flat_map(|list| &list.to_write), |connection| {
+            connection.is_on_write_list
+        });
+        self.check_list("fair queue", deferred.iter(), |connection| connection.is_deferred);
+        let listed = self.entries().find(|(_, connection)| connection.is_listed());
+        assert!(listed.is_none() || !self.is_idle(), "the loop would sleep although it must serve {listed:?}");
+    }
+}

@@ -151,3 +151,21 @@ impl Admission {
         self.requests = self.requests.checked_sub(requests).expect("no more is given back than was taken");
     }
 }
+
+#[cfg(any(test, feature = "mutants"))]
+impl Admission {
+    /// See [`BudgetShare::claims`].
+    pub(crate) fn claims(&self) -> (usize, usize) {
+        self.share.as_ref().map_or((0, 0), BudgetShare::claims)
+    }
+
+    pub(super) fn check_invariants(&self) {
+        assert!(self.waiting_polls <= self.requests, "more polls wait than requests are in progress: {self:?}");
+        if let Some(share) = &self.share {
+            share.check_invariants(self.limited_requests());
+            assert!(self.own_max <= self.requests_max, "the loop's limit exceeds the port's: {self:?}");
+        } else {
+            assert_eq!(self.own_max, self.requests_max, "the limit of a port's only loop");
+        }
+    }
+}

@@ -37,11 +37,14 @@
 //! | `write_groups` | joins small writes into one request, and splits its reply |
 //! | `outgoing` | the queue of events for consensus and the watch engine |
 //! | `replies`, `recipients` | passes each reply to its connections; the interface to those connections |
+//! | `invariants` | checks in tests that the counts agree with the connections |
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
 pub(crate) mod admission;
 pub(crate) mod context;
+#[cfg(any(test, feature = "mutants"))]
+pub(crate) mod invariants;
 pub(crate) mod local_reads;
 mod multiplexed_requests;
 pub(crate) mod ordered_client;
@@ -142,6 +145,7 @@ pub struct Dispatcher {
     rounds: ReadRounds<HeldReads>,
     pending_calls: PendingCalls,
     /// For each multiplexed connection, the user of the latest login by certificate.
+    /// Only open connections have an entry.
     certificate_users: BTreeMap<ConnectionId, Caller>,
     outgoing: OutgoingQueue,
     /// Consensus has ended, so all further calls of multiplexed connections are refused.

@@ -42,6 +42,9 @@ pub struct OrderedClient {
     /// The client has watched keys, so it gets more time to read its replies.
     pub(crate) has_polled: bool,
     read_order: ReadOrder,
+    /// The highest sequence number that has left for consensus.
+    #[cfg(any(test, feature = "mutants"))]
+    last_sent: Option<u64>,
 }
 
 /// The route of the connection's next reads. No request may overtake a read that waits in a read round. The connection
@@ -83,6 +86,8 @@ impl OrderedClient {
             has_watch_set: false,
             has_polled: false,
             read_order: ReadOrder::Direct,
+            #[cfg(any(test, feature = "mutants"))]
+            last_sent: None,
         }
     }
 
@@ -125,6 +130,8 @@ impl OrderedClient {
         admission: &mut Admission,
         outgoing: &mut OutgoingQueue,
     ) {
+        #[cfg(any(test, feature = "mutants"))]
+        self.check_send(pending.sequence);
         let origin = Origin { charge, ..self.origin_of(&pending) };
         let PendingRequest { sequence, request, if_not_leading, .. } = pending;
         let description = request.describe();
@@ -230,5 +237,56 @@ impl OrderedClient {
             ReadOrder::InRounds(batches) if rest.is_empty() => ReadOrder::InRounds(batches - 1),
             ReadOrder::InRounds(batches) | ReadOrder::ViaConsensus(batches) => ReadOrder::ViaConsensus(batches - 1),
         };
+    }
+}
+
+#[cfg(any(test, feature = "mutants"))]
+impl OrderedClient {
+    /// Asserts that the connection's requests leave once, and in their order.
+    fn check_send(&mut self, sequence: u64) {
+        let is_in_order = Some(sequence) > self.last_sent || self.pipeline.requests.may_repeat(sequence);
+        debug_assert!(
+            is_in_order || !raftkv_base::guard::asserting(),
+            "request {sequence} leaves after request {:?}",
+            self.last_sent
+        );
+        self.last_sent = self.last_sent.max(Some(sequence));
+    }
+
+    /// Asserts that the loop may answer this read itself.
+    pub(super) fn check_local_read(&self, read: &PendingRequest) {
+        let overtakes = self.pipeline.requests.has_open_request_before(read.sequence);
+        debug_assert!(
+            !overtakes || !raftkv_base::guard::asserting(),
+            "a local read overtakes an earlier request: {read:?}"
+        );
+        debug_assert!(
+            read.request.describe().is_short_read() && !read.is_interleaved,
+            "only consensus may answer {read:?}"
+        );
+    }
+
+    pub(super) fn batches_in_rounds(&self) -> usize {
+        match self.read_order {
+            ReadOrder::Direct => 0,
+            ReadOrder::InRounds(batches) | ReadOrder::ViaConsensus(batches) => batches as usize,
+        }
+    }
+
+    /// The loop `loop_id` keeps this client under `id`.
+    pub(super) fn check_invariants(&self, loop_id: LoopId, id: ConnectionId) {
+        assert_eq!((self.loop_id, self.id), (loop_id, id), "the address of a client");
+        self.pipeline.check_invariants();
+        self.queue.check_invariants();
+        self.pipeline.input.check_invariants(!self.queue.is_empty());
+        let order = self.read_order;
+        assert!(!matches!(order, ReadOrder::InRounds(0) | ReadOrder::ViaConsensus(0)), "{id:?} is in {order:?}");
+        if let Some(poll) = self.waiting_poll {
+            assert!(self.pipeline.requests.is_dispatched(poll), "the waiting poll {poll} of {id:?} is not in flight");
+            assert!(self.has_polled, "{id:?} has the poll {poll}, but is no watcher");
+            // A published message gets its slot without a call of the dispatcher.
+            let is_redis = matches!(self.pipeline.protocol, ConnectionProtocol::Redis(_));
+            assert!(self.pipeline.may_wait(poll) || is_redis, "the poll {poll} of {id:?} delays a reply or the close");
+        }
     }
 }

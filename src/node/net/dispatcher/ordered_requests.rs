@@ -117,6 +117,7 @@ impl Dispatcher {
         let replies = self.check_lease(replies, clock)?;
         let mut work_bytes = 0;
         for (read, reply) in pending.drain(..replies.len()).zip(replies) {
+            debug_assert!(read.may_read_locally, "the lease can't confirm {read:?}");
             on_read(&read.request);
             work_bytes += local_reads::work_bytes(&read.request, &reply);
             self.reply_locally(client, &read, reply);
@@ -135,6 +136,8 @@ impl Dispatcher {
     /// Gives the connection a reply that the loop has read itself.
     #[inline]
     pub(super) fn reply_locally(&mut self, client: &mut OrderedClient, read: &PendingRequest, reply: Reply) {
+        #[cfg(any(test, feature = "mutants"))]
+        client.check_local_read(read);
         self.count_request(&read.request);
         self.count_reply(&reply, read.requests, read.admitted.into());
         client.on_reply(read.sequence, reply, &mut self.admission);

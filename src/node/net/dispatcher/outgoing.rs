@@ -110,3 +110,11 @@ impl OutgoingQueue {
         self.events.drain(..)
     }
 }
+
+#[cfg(any(test, feature = "mutants"))]
+impl OutgoingQueue {
+    pub fn check_invariants(&self) {
+        assert!(self.events.is_empty(), "events have not left in their turn: {:?}", self.events);
+        assert_eq!(self.queued_at, Moment::ZERO, "the start of the wait for the next request");
+    }
+}

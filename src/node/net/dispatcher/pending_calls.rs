@@ -68,6 +68,7 @@ pub(super) struct PendingCalls {
     loop_id: LoopId,
     sent: Slots<RequestHandle, SentRequest>,
     /// The handle of each waiting poll, by its connection and the number of its call.
+    /// Each entry belongs to an open connection, and names a poll in `sent`.
     polls: BTreeMap<(ConnectionId, u32), RequestHandle>,
     get: Option<JoinableRequest<Request>>,
     group: Option<JoinableRequest<Box<WriteGroup>>>,
@@ -237,5 +238,36 @@ impl PendingCalls {
         }
         calls.into_iter().for_each(|(id, tag)| recipients.on_reply(id, tag, reply.clone()));
         recipients.on_reply(last_id, last_tag, reply);
+    }
+}
+
+#[cfg(any(test, feature = "mutants"))]
+impl PendingCalls {
+    pub fn polls(&self) -> usize {
+        self.sent.entries().filter(|(_, sent)| sent.kind == RequestKind::Poll).count()
+    }
+
+    /// `sent_count` is the number of this loop's multiplexed requests without a reply.
+    pub fn check_invariants(&self, sent_count: usize, is_open: impl Fn(ConnectionId) -> bool) {
+        self.sent.check_invariants();
+        assert_eq!(
+            (self.get.is_some(), self.group.is_some()),
+            (false, false),
+            "whether a get and a write group are unsent"
+        );
+        assert_eq!(self.sent.entries().count(), sent_count, "the requests for which calls wait");
+        for (handle, SentRequest { calls, kind }) in self.sent.entries() {
+            let may_share = matches!(kind, RequestKind::Read | RequestKind::WriteGroup);
+            assert!(calls.len() == 1 || (may_share && calls.len() > 1), "{handle:?} has the calls {calls:?}");
+        }
+        for (&(id, call), handle) in &self.polls {
+            assert!(is_open(id), "the poll of call {call} waits for the closed connection {id:?}");
+            let poll = self.sent.get(*handle).filter(|sent| sent.kind == RequestKind::Poll);
+            assert_eq!(
+                poll.map(|poll| (poll.calls[0].0, poll.calls[0].1.call)),
+                Some((id, call)),
+                "the owner of the poll {handle:?}"
+            );
+        }
     }
 }

@@ -57,6 +57,8 @@ pub struct ReadRounds<Reads> {
     /// The number of the first closed round. A confirmation request carries the number of its round as its sequence
     /// number.
     first_number: u64,
+    #[cfg(any(test, feature = "mutants"))]
+    history: RoundHistory,
 }
 
 impl<Reads> ReadRounds<Reads> {
@@ -66,10 +68,14 @@ impl<Reads> ReadRounds<Reads> {
             open: Vec::new(),
             closed: VecDeque::new(),
             first_number: 0,
+            #[cfg(any(test, feature = "mutants"))]
+            history: RoundHistory::default(),
         }
     }
 
     pub fn add(&mut self, held: Reads) {
+        #[cfg(any(test, feature = "mutants"))]
+        self.history.arrivals.push_back(self.history.requests_sent);
         self.open.push(held);
     }
 
@@ -80,6 +86,8 @@ impl<Reads> ReadRounds<Reads> {
             return None;
         }
         let number = self.first_number + self.closed.len() as u64;
+        #[cfg(any(test, feature = "mutants"))]
+        self.history.on_request(number);
         self.closed.push_back((std::mem::take(&mut self.open), None));
         Some(FromNet::Request {
             origin: Origin { requester: Requester::local(Caller::NODE), ..Origin::new(self.address, number) },
@@ -100,21 +108,93 @@ impl<Reads> ReadRounds<Reads> {
         };
         let index = origin.sequence.checked_sub(self.first_number).and_then(|index| usize::try_from(index).ok());
         if let Some((_, awaited)) = index.and_then(|index| self.closed.get_mut(index)) {
+            debug_assert!(awaited.is_none(), "a round gets a second confirmation, from {origin:?}");
             *awaited = Some(confirmation);
+            #[cfg(any(test, feature = "mutants"))]
+            self.history.replies.push(origin.sequence);
         }
     }
 
     /// Removes the oldest round, if consensus has answered its confirmation request.
     pub fn take_replied(&mut self) -> Option<(Vec<Reads>, Confirmation)> {
         let confirmation = self.closed.front_mut()?.1.take()?;
+        #[cfg(any(test, feature = "mutants"))]
+        self.history.on_served(self.closed[0].0.len());
         self.first_number += 1;
         self.closed.pop_front().map(|(held, _)| (held, confirmation))
     }
 
     /// Removes the reads of all closed rounds, because the node stops. Later replies for these rounds are ignored.
     pub fn take_all(&mut self) -> Vec<Reads> {
+        #[cfg(any(test, feature = "mutants"))]
+        self.history.on_refused(self.closed.iter().map(|(held, _)| held.len()).sum());
         self.first_number += self.closed.len() as u64;
         self.closed.drain(..).flat_map(|(held, _)| held).collect()
+    }
+}
+
+/// Checks that a read is served only on a confirmation that began after the read's arrival, and that was made for the read.
+#[cfg(any(test, feature = "mutants"))]
+#[derive(Debug, Default)]
+struct RoundHistory {
+    requests_sent: u64,
+    /// For each held entry, oldest first: the number of the first confirmation request after its arrival.
+    arrivals: VecDeque<u64>,
+    /// The numbers of the answered confirmation requests whose rounds have not ended.
+    replies: Vec<u64>,
+}
+
+#[cfg(any(test, feature = "mutants"))]
+impl RoundHistory {
+    fn on_request(&mut self, number: u64) {
+        debug_assert_eq!(number, self.requests_sent, "the number of a new confirmation request");
+        self.requests_sent += 1;
+    }
+
+    /// The oldest `entries` are served as one round.
+    fn on_served(&mut self, entries: usize) {
+        let number = self.arrivals[0];
+        debug_assert!(
+            self.replies.contains(&number),
+            "reads need confirmation {number}, but only {:?} have come",
+            self.replies
+        );
+        self.replies.retain(|replied| *replied != number);
+        for needed in self.arrivals.drain(..entries) {
+            debug_assert_eq!(needed, number, "a read is served on the confirmation of other reads");
+        }
+    }
+
+    fn on_refused(&mut self, entries: usize) {
+        self.arrivals.drain(..entries);
+        self.replies.clear();
+    }
+}
+
+#[cfg(any(test, feature = "mutants"))]
+impl<Reads> ReadRounds<Reads> {
+    /// The entries of the closed rounds.
+    pub fn held(&self) -> impl Iterator<Item = &Reads> {
+        self.closed.iter().flat_map(|(held, _)| held)
+    }
+
+    /// `awaited` are the numbers of the confirmation requests without a reply, in ascending order.
+    pub fn check_invariants(&self, awaited: impl Iterator<Item = u64> + Clone) {
+        assert!(self.open.is_empty(), "{} entries have not asked for their confirmation", self.open.len());
+        let first = self.first_number;
+        assert!(
+            self.closed.front().is_none_or(|(_, reply)| reply.is_none()),
+            "round {first} has its reply, but has not ended"
+        );
+        let unanswered =
+            (first..).zip(&self.closed).filter(|(_, (_, reply))| reply.is_none()).map(|(number, _)| number);
+        assert!(
+            unanswered.clone().eq(awaited.clone()),
+            "the rounds {:?} wait, but consensus has the requests {:?}",
+            Vec::from_iter(unanswered),
+            Vec::from_iter(awaited)
+        );
+        assert_eq!(self.held().count(), self.history.arrivals.len(), "the entries in read rounds");
     }
 }
 

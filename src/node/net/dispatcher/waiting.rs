@@ -100,6 +100,7 @@ pub(super) struct QueuedRequest {
 pub(super) struct OrderedQueue {
     requests: VecDeque<QueuedRequest>,
     /// The connection's entry in the fair queue, if it has one.
+    /// Between two turns, it has an entry exactly while a request waits.
     position: Option<SchedulerPosition>,
 }
 
@@ -170,6 +171,7 @@ pub struct WaitingRequests {
     limits: WaitingLimits,
     /// The part of the port's loan that requests take. The node has read these requests, so it must also let them wait.
     pub(super) borrowed_bytes: usize,
+    /// This field and the next two are sums over the requests in the fair queues and in each [`OrderedQueue`].
     count: usize,
     bytes: usize,
     weight: usize,
@@ -345,5 +347,63 @@ fn reduce_total<K: Ord>(totals: &mut BTreeMap<K, usize>, key: K, amount: usize) 
     *total -= amount;
     if *total == 0 {
         totals.remove(&key);
+    }
+}
+
+#[cfg(any(test, feature = "mutants"))]
+impl OrderedQueue {
+    pub fn pending(&self) -> impl ExactSizeIterator<Item = &PendingRequest> {
+        self.requests.iter().map(|queued| &queued.pending)
+    }
+
+    pub fn check_invariants(&self) {
+        assert_eq!(self.position.is_some(), !self.is_empty(), "whether the fair queue has an entry for {self:?}");
+        assert!(
+            self.requests.front().is_none_or(|first| first.demand.is_some()),
+            "the first request need not wait: {self:?}"
+        );
+    }
+}
+
+#[cfg(any(test, feature = "mutants"))]
+impl WaitingRequests {
+    /// `queues` are those of all ordered connections.
+    pub(super) fn check_invariants<'a>(
+        &self,
+        queues: impl Iterator<Item = &'a OrderedQueue>,
+        scheduler: &Scheduler<QueuedWork>,
+    ) {
+        let (mut count, mut bytes, mut weight) = (0, 0, 0);
+        for queued in queues.flat_map(|queue| &queue.requests) {
+            let memory_bytes = queued.demand.map_or(0, |demand| demand.memory_bytes);
+            count += queued.pending.requests as usize;
+            bytes += memory_bytes;
+            weight += memory_bytes.min(WEIGHT_MAX);
+        }
+        // These maps allocate only while calls wait.
+        let (mut connection_weights, mut small_call_bytes) = (BTreeMap::new(), BTreeMap::new());
+        let mut calls = 0;
+        for waiter in scheduler.waiters() {
+            let QueuedWork::Call(queued) = waiter else { continue };
+            let (id, tag) = queued.call.address;
+            assert!(self.calls.contains_key(&(id, tag.call, tag.part)), "{tag:?} of {id:?} waits without a position");
+            let call_bytes = queued.demand.memory_bytes + CALL_OVERHEAD_BYTES;
+            calls += 1;
+            bytes += call_bytes;
+            weight += call_bytes.min(WEIGHT_MAX);
+            *connection_weights.entry(id).or_default() += call_bytes.min(WEIGHT_MAX);
+            if queued.is_small() {
+                *small_call_bytes.entry(queued.call.requester).or_default() += call_bytes;
+            }
+        }
+        assert_eq!(
+            (self.count, self.bytes, self.weight),
+            (count + calls, bytes, weight),
+            "the count, bytes and weight of the waiting requests"
+        );
+        assert_eq!(self.calls.len(), calls, "the positions of waiting calls");
+        assert_eq!(self.connection_weights, connection_weights, "the weights of the waiting calls");
+        assert_eq!(self.small_call_bytes, small_call_bytes, "the bytes of the waiting small calls");
+        assert!(self.users.len() <= KNOWN_CALLERS_MAX, "{} callers are cached", self.users.len());
     }
 }

@@ -151,3 +151,24 @@ impl Listeners {
         }
     }
 }
+
+#[cfg(any(test, feature = "mutants"))]
+impl Listeners {
+    /// The loop takes its next turn at `wakes_at`, unless an event comes earlier.
+    pub fn check_invariants(&self, wakes_at: Option<Instant>) {
+        for (position, index) in self.ready.iter().enumerate() {
+            let is_repeated = self.ready.range(..position).any(|earlier| earlier == index);
+            assert!(
+                *index < self.all.len() && !is_repeated,
+                "of {} listeners, {:?} are ready",
+                self.all.len(),
+                self.ready
+            );
+        }
+        if let Some(until) = self.paused_until {
+            assert!(self.has_logged_shortage, "the listeners pause until {until:?} without a shortage");
+            let will_retry = self.ready.is_empty() || wakes_at.is_some_and(|at| at <= until);
+            assert!(will_retry, "the loop wakes at {wakes_at:?}, but the listeners pause until {until:?}");
+        }
+    }
+}

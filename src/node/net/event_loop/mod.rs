@@ -42,12 +42,15 @@
 //! | `group` | several loops for one port, if the operator asks for them |
 //! | `saturation` | tells the operator when a port needs more loops |
 //! | `inspection` | shows the simulator the inside of a loop |
+//! | `invariants` | checks the loop's state after a turn, in tests |
 
 mod accepting;
 mod events;
 pub(crate) mod group;
 #[cfg(feature = "mutants")]
 pub mod inspection;
+#[cfg(any(test, feature = "mutants"))]
+mod invariants;
 mod listener;
 mod saturation;
 mod serving;
@@ -192,6 +195,8 @@ impl Net {
         // reach consensus before the loop sleeps.
         self.end_batch();
         self.end_turn();
+        #[cfg(test)]
+        self.check_invariants();
         Ok(())
     }
 

@@ -15,7 +15,7 @@ use raftkv_threads::{Spin, Spinner, inbox_with};
 use super::WAKER;
 use crate::clients::multiplexed::{MultiplexedPort, ProtocolFactory};
 use crate::clients::ordered::OrderedPort;
-use crate::clients::resp_host::resp_host;
+use crate::clients::resp_host::net_host;
 use crate::clients::{ClientPort, Clients};
 use crate::connections::ConnectionTable;
 use crate::event_loop::group::{GroupMember, LoopGroup};
@@ -70,7 +70,7 @@ impl Net {
         let counters = Arc::<NetCounters>::default();
         let parts =
             HostParts { shared, redis, counters: Arc::clone(&counters), cluster_name: me.cluster_name.clone(), seed };
-        let clients = ClientPort::Ordered(OrderedPort::new(&port, resp_host(parts, || unix_ms(raftkv_clock::date()))));
+        let clients = ClientPort::Ordered(OrderedPort::new(&port, net_host(parts, || unix_ms(raftkv_clock::date()))));
         let settings = LoopSettings { id: LoopId::FIRST, me, listeners, spin, seed, counters, clients, peer_credit };
         let (mut net, mailbox) = Net::build(port, settings, consensus)?;
         net.peers.links.add_optional_addresses(optional_addresses);

@@ -4,7 +4,7 @@
 //! waking a sleeping thread is slow. Then it sleeps in mio until a socket or the inbox has an event, or until the next deadline.
 
 use std::io;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::Net;
 use crate::limits::{SPIN_EVENTS_MAX, SPIN_PEER_BYTES_MAX};
@@ -69,6 +69,12 @@ impl Net {
 
     /// Time until the next deadline. The loop may sleep slightly longer, since epoll counts in milliseconds.
     pub(crate) fn until_deadline(&self) -> Option<Duration> {
+        Some(self.next_deadline()?.saturating_duration_since(raftkv_clock::instant()))
+    }
+
+    /// The next time at which the loop needs a turn, even without an event.
+    #[inline]
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
         let now = self.table.now();
         let deadlines = [
             self.table.deadline(),
@@ -80,7 +86,6 @@ impl Net {
             self.port.tls.settings().map(|_| self.certificate_checks.deadline(now)),
             self.stopping,
         ];
-        let next = deadlines.into_iter().flatten().min()?;
-        Some(next.saturating_duration_since(raftkv_clock::instant()))
+        deadlines.into_iter().flatten().min()
     }
 }

@@ -156,6 +156,40 @@ impl MemoryLedger {
     }
 }
 
+#[cfg(any(test, feature = "mutants"))]
+impl MemoryLedger {
+    /// The present sums over the connections of all loops.
+    pub fn sums(&self) -> CountedMemory {
+        CountedMemory {
+            request_bytes: self.sums.request_bytes.get(),
+            exempt_bytes: self.sums.exempt_bytes.get(),
+            reply_bytes: self.sums.reply_bytes.get(),
+            socket_bytes: self.sums.socket_bytes.get(),
+        }
+    }
+
+    pub fn check_invariants(&self) {
+        let port = &self.port;
+        let granted = (self.granted_request_bytes, self.granted_reply_bytes);
+        assert!(
+            port.request_loan_bytes >= granted.0 && port.reply_loan_bytes >= granted.1,
+            "the loans are below the granted {granted:?}: {port:?}"
+        );
+        // Other loops change the sums at any time, and a block leaves the pool without a refresh.
+        if self.loops == 1 {
+            let sums = self.sums();
+            assert_eq!(
+                self.port_exempt_bytes,
+                sums.exempt_bytes.min(self.exempt_bytes_max()),
+                "the port's exempt bytes"
+            );
+            assert_eq!(port.request_bytes + self.port_exempt_bytes, sums.request_bytes, "the port's request bytes");
+            assert_eq!(self.port_socket_bytes, sums.socket_bytes, "the port's socket bytes");
+            assert!(port.reply_bytes >= sums.reply_bytes, "{port:?} lacks replies of {sums:?}");
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

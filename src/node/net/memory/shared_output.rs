@@ -90,6 +90,7 @@ pub struct SharedOutput {
     blocks: VecDeque<Arc<OutputBlock>>,
     /// The sent part of the first block.
     sent_bytes: usize,
+    /// The size of `blocks`, without `sent_bytes`.
     unsent_bytes: usize,
 }
 
@@ -142,6 +143,22 @@ impl SharedOutput {
         if self.blocks.is_empty() {
             self.blocks = VecDeque::new();
         }
+    }
+}
+
+#[cfg(any(test, feature = "mutants"))]
+impl OutputPool {
+    pub(crate) fn check_idle(&self) {
+        assert_eq!((self.bytes(), self.0.by_hash.lock().len()), (0, 0), "the bytes and the blocks of an idle pool");
+    }
+}
+
+#[cfg(any(test, feature = "mutants"))]
+impl SharedOutput {
+    pub(crate) fn check_invariants(&self) {
+        let (sent_bytes, first_bytes) = (self.sent_bytes, self.blocks.front().map_or(0, |block| block.content.len()));
+        assert!(sent_bytes == 0 || sent_bytes < first_bytes, "{sent_bytes} bytes are sent of a block of {first_bytes}");
+        assert_eq!(self.unsent_bytes, self.slices().map(<[u8]>::len).sum::<usize>(), "the unsent shared output");
     }
 }
 

@@ -43,6 +43,7 @@ pub struct UploadTicket {
 
 #[derive(Debug, Default)]
 pub struct UploadQueue {
+    /// One entry for each ticket that an open connection holds.
     queued: BTreeMap<(UploadClass, u64), ConnectionId>,
     last_number: u64,
 }
@@ -98,6 +99,24 @@ impl UploadQueue {
         let bytes = if class.is_large { lowered!(EXPECTED_BYTES) } else { lowered!(MODERATE_BYTES) };
         let count = 1 + memory.further_uploads_bytes(class).div_ceil(bytes);
         self.queued.range((class, 0)..(class, u64::MAX)).take(count).map(|(_, id)| *id)
+    }
+}
+
+#[cfg(any(test, feature = "mutants"))]
+impl UploadQueue {
+    /// `tickets` are the tickets of all connections.
+    pub fn check_invariants(&self, tickets: impl Iterator<Item = (ConnectionId, UploadTicket)>) {
+        let mut count = 0;
+        for (id, ticket) in tickets {
+            assert_eq!(self.queued.get(&(ticket.class, ticket.number)), Some(&id), "the owner of {ticket:?}");
+            assert!(
+                ticket.number <= self.last_number,
+                "{ticket:?} is newer than the last ticket, {}",
+                self.last_number
+            );
+            count += 1;
+        }
+        assert_eq!(self.queued.len(), count, "the number of queued uploads");
     }
 }
 

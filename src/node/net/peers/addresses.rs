@@ -151,6 +151,15 @@ impl PeerAddresses {
     }
 }
 
+#[cfg(any(test, feature = "mutants"))]
+impl PeerAddresses {
+    pub(super) fn check_invariants(&self) {
+        if let Some(relayed) = &self.relayed {
+            assert!(is_dialable(relayed) && relayed.len() <= ADDRESS_BYTES_MAX, "{relayed:?} is kept as an address");
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -14,7 +14,8 @@ use crate::limits::PEER_CREDIT_RETRY;
 pub struct InboundCredit {
     credit: PeerCredit,
     bytes_max: usize,
-    /// The connections that wait for credit before the loop reads from them again.
+    /// The connections that wait for credit before the loop reads from them again. Each is listed once, and may have
+    /// ended meanwhile.
     waiting: Vec<ConnectionId>,
     /// The bytes of the messages that the loop has passed to consensus in its latest turn (one pass through the loop).
     turn_bytes: usize,
@@ -69,5 +70,23 @@ impl InboundCredit {
     #[inline]
     pub fn deadline(&self, now: Instant) -> Option<Instant> {
         (!self.waiting.is_empty()).then(|| now + PEER_CREDIT_RETRY)
+    }
+}
+
+#[cfg(any(test, feature = "mutants"))]
+impl InboundCredit {
+    pub(super) fn check_invariants(&self, table: &ConnectionTable) {
+        use crate::connections::connection::ConnectionRole;
+
+        for (position, id) in self.waiting.iter().enumerate() {
+            assert!(!self.waiting[..position].contains(id), "{id:?} waits twice for credit");
+            let role = table.get(*id).map(|connection| &connection.role);
+            assert!(
+                matches!(role, None | Some(ConnectionRole::Peer(_) | ConnectionRole::Lingering { .. })),
+                "{id:?} waits for credit in the role {role:?}"
+            );
+        }
+        let has_retry = self.deadline(table.now()).is_some();
+        assert_eq!(has_retry, !self.waiting.is_empty(), "the retry disagrees with the waiting {:?}", self.waiting);
     }
 }

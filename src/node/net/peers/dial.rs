@@ -17,6 +17,7 @@ const SHORT_PAUSE: Duration = Duration::from_millis(100);
 pub struct Backoff {
     min: Duration,
     max: Duration,
+    /// The next nominal pause. It lies between `min` and `max`.
     next: Duration,
 }
 
@@ -52,6 +53,19 @@ pub struct Resolved {
     pub dial: u64,
     /// At least one address, or the reason why the look-up failed.
     pub addresses: Result<Vec<SocketAddr>, String>,
+}
+
+#[cfg(any(test, feature = "mutants"))]
+impl Backoff {
+    pub(super) fn is_shortest(&self) -> bool {
+        self.next == self.min
+    }
+
+    pub(super) fn check_invariants(&self) {
+        // The settings allow a `min` above `max`.
+        let bounds = self.min.min(self.max)..=self.min.max(self.max);
+        assert!(bounds.contains(&self.next), "the pause is out of bounds: {self:?}");
+    }
 }
 
 #[cfg(test)]

@@ -99,7 +99,7 @@ pub struct DuplicateDetector {
     displaced_copy: Option<ProcessIdentity>,
     /// The time of the last conflict between two connections with the same data directory.
     same_directory_at: Option<Moment>,
-    /// How often a process has taken the link back since `counted_since`.
+    /// How often a process has taken the link back since `counted_since`. The count stops at [`RIVAL_RETURNS_MIN`].
     returns: u32,
     counted_since: Option<Moment>,
     /// The time of the last request for the link.
@@ -210,6 +210,21 @@ pub fn describe(id: NodeId, one: &ProcessIdentity, other: &ProcessIdentity) -> S
         process(first),
         process(second)
     )
+}
+
+#[cfg(any(test, feature = "mutants"))]
+impl DuplicateDetector {
+    /// Holds after the first [`DuplicateDetector::choose_owner`].
+    pub(super) fn check_invariants(&self, now: Moment) {
+        assert!(self.displaced.is_some(), "a conflict has no loser: {self:?}");
+        assert!(self.returns <= RIVAL_RETURNS_MIN, "the returns are counted after the detection: {self:?}");
+        let is_ordered = self.counted_since.is_some()
+            && self.counted_since.max(self.same_directory_at) <= self.asked_at
+            && self.asked_at <= Some(now);
+        assert!(is_ordered, "the times are missing or out of order at {now:?}: {self:?}");
+        let knows_copy = self.has_copy_returned || self.displaced_copy.is_some();
+        assert!(!knows_copy || self.same_directory_at.is_some(), "a copy is known without a conflict: {self:?}");
+    }
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 
 use bytes::{Buf, BytesMut};
-use raftkv_base::guard::{Guard, mutant};
+use raftkv_base::guard::{Guard, asserting, mutant};
 use raftkv_base::lowered;
 use raftkv_raft::{Body, Message};
 
@@ -45,7 +45,9 @@ pub struct LinkQueue {
     /// The chunks for the next write. The first chunk may be written in part. No message overtakes these chunks.
     sending: VecDeque<BytesMut>,
     control: BytesMut,
+    /// The oldest chunk comes first. Only the last chunk may be smaller than [`CHUNK_BYTES`].
     data: VecDeque<BytesMut>,
+    /// The length of all chunks. It exceeds `bytes_max` only until the caller closes the link.
     bytes: usize,
     bytes_max: usize,
 }
@@ -128,6 +130,12 @@ impl LinkQueue {
         while self.sending.len() < CHUNKS_AT_ONCE
             && let Some(chunk) = self.data.pop_front()
         {
+            debug_assert!(self.control.is_empty() || !asserting(), "data overtake a control message");
+            debug_assert!(
+                self.data.is_empty() || chunk.len() >= lowered!("link_chunk_bytes", CHUNK_BYTES) || !asserting(),
+                "the newest data overtake {} older chunks",
+                self.data.len()
+            );
             self.sending.push_back(chunk);
         }
     }
@@ -141,6 +149,23 @@ impl LinkQueue {
             }
             written -= chunk.len();
             self.sending.pop_front();
+        }
+        debug_assert!(written == 0 || !asserting(), "{written} written bytes belong to no chunk");
+    }
+}
+
+#[cfg(any(test, feature = "mutants"))]
+impl LinkQueue {
+    pub(super) fn check_invariants(&self) {
+        let chunks = || self.sending.iter().chain(&self.data);
+        let recounted = self.control.len() + chunks().map(BytesMut::len).sum::<usize>();
+        assert_eq!(self.bytes, recounted, "the bytes of a link's queue differ from a recount");
+        assert!(self.bytes <= self.bytes_max, "a link's queue holds {} of {} bytes", self.bytes, self.bytes_max);
+        assert!(chunks().all(|chunk| !chunk.is_empty()), "a link's queue holds an empty chunk");
+        assert!(self.sending.len() <= CHUNKS_AT_ONCE, "a heartbeat would wait for {} chunks", self.sending.len());
+        let chunk_bytes = lowered!("link_chunk_bytes", CHUNK_BYTES);
+        for chunk in self.data.iter().rev().skip(1) {
+            assert!(chunk.len() >= chunk_bytes, "further data follow a chunk of only {} bytes", chunk.len());
         }
     }
 }

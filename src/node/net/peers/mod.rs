@@ -19,6 +19,7 @@
 //! | `certification` | the rules of TLS | |
 //! | `dial` | the pauses between attempts | |
 //! | `query` | the hello that asks for the members | |
+//! | `invariants` | checks the links against the table of connections, in tests | |
 
 pub(crate) mod addresses;
 mod certification;
@@ -27,6 +28,8 @@ pub(crate) mod dial;
 mod duplicates;
 pub(crate) mod handshake;
 mod inbound;
+#[cfg(any(test, feature = "mutants"))]
+mod invariants;
 pub(crate) mod link_queue;
 pub(crate) mod links;
 mod outbound;

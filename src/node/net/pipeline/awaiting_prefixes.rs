@@ -137,3 +137,15 @@ impl RequestPipeline {
         self.begin_close(CloseReason::Dismissed);
     }
 }
+
+#[cfg(any(test, feature = "mutants"))]
+impl RequestPipeline {
+    pub(super) fn check_prefix_wait(&self) {
+        let wait = self.prefix_wait.as_deref();
+        let has_asked = wait.is_some_and(|wait| matches!(wait.prefixes, Prefixes::Asked));
+        assert_eq!(self.requests.has_own_read(), has_asked, "whether the connection's own read is open, for {wait:?}");
+        if wait.is_some_and(|wait| wait.blocks(&self.protocol)) && !self.phase.is_closing() {
+            assert!(!self.requests.is_idle(), "no reply will end {wait:?}");
+        }
+    }
+}

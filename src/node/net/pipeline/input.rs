@@ -70,3 +70,12 @@ impl InputBuffer {
         input::release_drained(&mut self.bytes);
     }
 }
+
+#[cfg(any(test, feature = "mutants"))]
+impl InputBuffer {
+    /// `has_queued` says whether requests of the connection wait for the scheduler.
+    pub(crate) fn check_invariants(&self, has_queued: bool) {
+        let expected = if has_queued { InputState::Paused } else { InputState::Open };
+        assert!(self.state == expected || self.has_ended(), "the input is {:?} instead of {expected:?}", self.state);
+    }
+}

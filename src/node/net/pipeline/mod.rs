@@ -126,6 +126,7 @@ impl RequestPipeline {
     /// Appends the bytes of one read to the input. [`RequestPipeline::decode_and_dispatch`] decodes them. A closing connection
     /// drops the bytes.
     pub fn on_bytes(&mut self, bytes: &[u8]) {
+        debug_assert!(self.unconfirmed_from.is_none(), "input arrives between a read and the check of its lease");
         if !self.phase.is_closing() {
             let earlier = &self.input.bytes;
             let announced_bytes = if earlier.is_empty() { 0 } else { self.protocol.announced_bytes(earlier) };
@@ -359,5 +360,28 @@ impl RequestPipeline {
         self.input.shrink();
         self.protocol.release_drained();
         self.requests.shrink_buffers();
+    }
+}
+
+#[cfg(any(test, feature = "mutants"))]
+impl RequestPipeline {
+    pub(crate) fn check_invariants(&self) {
+        self.requests.check_invariants();
+        self.check_prefix_wait();
+        assert_eq!(self.unconfirmed_from, None, "the offset of replies whose lease is unchecked");
+        let (phase, protocol) = (self.phase, self.protocol.name());
+        assert!(!phase.is_closing() || self.input.bytes.is_empty(), "a connection in {phase:?} keeps input");
+        assert!(phase.is_closing() || !self.requests.is_aborted(), "an aborted connection is in {phase:?}");
+        assert!(
+            self.protocol.detection().is_none() || self.requests.is_idle(),
+            "requests precede the protocol: {:?}",
+            self.requests
+        );
+        let is_redis = matches!(self.protocol, ConnectionProtocol::Redis(_));
+        assert_eq!(
+            self.requests.pacing == request_queue::Pacing::Strict,
+            is_redis,
+            "whether {protocol:?} has strict pacing"
+        );
     }
 }

@@ -74,6 +74,7 @@ impl RequestPipeline {
     /// Removes the gets from the input, after the check of the lease has succeeded. Their replies may now be written.
     #[inline]
     pub(crate) fn confirm_gets(&mut self, gets: &RepliedGets) {
+        debug_assert!(self.unconfirmed_from.is_some(), "the lease confirms gets that this connection has not read");
         self.unconfirmed_from = None;
         input::consume(&mut self.input.bytes, gets.input_bytes);
         self.decoded_requests += gets.count as u64;

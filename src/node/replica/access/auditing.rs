@@ -31,6 +31,7 @@ pub struct Auditor {
     /// The unanswered queries of `raftkv status`, whose refusals the audit log leaves out.
     open_status_queries: BTreeSet<Origin>,
     /// The last connections that have read the log. The audit log names each of them once.
+    /// It has at most [`LOG_READERS_MAX`] connections.
     log_readers: VecDeque<ReplyAddress>,
 }
 
@@ -205,6 +206,30 @@ impl Auditor {
         readers.truncate(LOG_READERS_MAX - 1);
         readers.push_front(origin.address);
         self.on_request(state, "backup", recipient, |event| event.with("log_after", after.0));
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self) {
+        assert!(
+            self.log_readers.len() <= LOG_READERS_MAX,
+            "the node remembers too many readers: {:?}",
+            self.log_readers
+        );
+        assert!(
+            self.audited_last <= self.last_at_start,
+            "the audit log skips up to entry {}, after entry {}",
+            self.audited_last,
+            self.last_at_start
+        );
+        // Only the end of a turn with an audit log empties these lists.
+        let is_empty = self.events.is_empty() && self.open_status_queries.is_empty();
+        assert!(self.is_on() || is_empty, "a node without an audit log collects events: {self:?}");
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_idle(&self) {
+        assert!(self.open_status_queries.is_empty(), "an idle node has open queries: {:?}", self.open_status_queries);
+        assert!(self.events.is_empty(), "an idle node keeps events for the audit log: {:?}", self.events);
     }
 }
 

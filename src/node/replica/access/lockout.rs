@@ -48,6 +48,7 @@ fn not_applied_yet() -> Error {
 #[derive(Debug, Default)]
 pub struct LockoutCheck {
     may_have_certificate_logins: bool,
+    /// At most [`UNAPPLIED_MAX`] changes.
     unapplied: Vec<UnappliedChange>,
 }
 
@@ -106,5 +107,20 @@ impl LockoutCheck {
             let is_admitted = proposer.has_write_of(earlier.recipient);
             is_admitted || last.min(*earlier.index_max.get_or_insert(last)) > turn.state.applied()
         });
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self) {
+        let count = self.unapplied.len();
+        assert!(count <= UNAPPLIED_MAX, "{count} changes of the users wait, above the limit");
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_idle(&self) {
+        assert!(
+            self.unapplied.is_empty(),
+            "an idle node remembers {} unapplied changes of the users",
+            self.unapplied.len()
+        );
     }
 }

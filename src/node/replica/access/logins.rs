@@ -58,6 +58,9 @@ fn may_ignore_unknown_user(access: &Access, credentials: &Credentials) -> bool {
 #[derive(Debug)]
 pub struct Authenticator {
     logins: Logins<QueuedLogin>,
+    /// The number of requests in `logins`.
+    #[cfg(any(test, feature = "mutants"))]
+    request_count: usize,
     /// A copy from the applied state.
     mode: AccessMode,
     request_timeout: Duration,
@@ -65,7 +68,13 @@ pub struct Authenticator {
 
 impl Authenticator {
     pub fn new(request_timeout: Duration) -> Authenticator {
-        Authenticator { logins: Logins::new(Secret::default(), None), mode: AccessMode::Off, request_timeout }
+        Authenticator {
+            logins: Logins::new(Secret::default(), None),
+            #[cfg(any(test, feature = "mutants"))]
+            request_count: 0,
+            mode: AccessMode::Off,
+            request_timeout,
+        }
     }
 
     pub fn configure(&mut self, settings: &AccessSettings) {
@@ -151,12 +160,20 @@ impl Authenticator {
             LoginAttempt { address, user: user.clone(), password: secret.clone(), stored: access.password_of(user) };
         drop(access);
         self.logins.add(turn.now, attempt, login, turn.now + self.request_timeout);
+        #[cfg(any(test, feature = "mutants"))]
+        {
+            self.request_count += 1;
+        }
         None
     }
 
     pub fn hash_password(&mut self, now: Moment, recipient: Recipient, password: Secret) {
         let login = QueuedLogin { recipient, user: None, rules: RulesFreshness::Confirmed };
         self.logins.add_new_password(password, login, now + self.request_timeout);
+        #[cfg(any(test, feature = "mutants"))]
+        {
+            self.request_count += 1;
+        }
     }
 
     pub fn on_password_result(&mut self, result: JobResult) {
@@ -175,6 +192,10 @@ impl Authenticator {
             effects.password_job = Some(job);
         }
         for (login, verdict) in self.logins.take_replies() {
+            #[cfg(any(test, feature = "mutants"))]
+            {
+                self.request_count -= 1;
+            }
             let result = match verdict {
                 PasswordVerdict::Right(caller) => {
                     turn.state.shared().served.access().identity_of(caller).ok_or_else(|| {
@@ -201,6 +222,22 @@ impl Authenticator {
     pub fn give_up(&mut self, turn: &TurnContext, auditor: &mut Auditor, effects: &mut Effects) {
         self.logins.give_up();
         self.dispatch(turn, auditor, effects);
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, mode: AccessMode) {
+        assert_eq!(self.mode, mode, "the logins use another mode than the checks of permissions");
+        let count = self.request_count;
+        assert_eq!(
+            self.is_idle(),
+            count == 0,
+            "the queue of passwords does not fit the {count} logins without a reply"
+        );
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn request_count(&self) -> usize {
+        self.request_count
     }
 }
 

@@ -422,6 +422,11 @@ impl AccessControl {
 
     #[cfg(any(test, feature = "mutants"))]
     pub fn check_invariants(&self, turn: &TurnContext) {
+        self.authenticator.check_invariants(self.mode);
+        self.lockout.check_invariants();
+        turn.check_own_entry("the signing key", self.key_proposed);
+        let prefix = &self.redis_prefix;
+        assert_eq!(self.redis_mark, RedisMark::from_prefix(prefix), "the mark is not that of the prefix {prefix:?}");
         if !turn.state.is_settled() || turn.cluster.raft().lacks_state() {
             return;
         }
@@ -433,6 +438,19 @@ impl AccessControl {
             stored,
             "the copied rules differ from the store's"
         );
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn request_count(&self) -> usize {
+        self.authenticator.request_count()
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_idle(&self, turn: &TurnContext) {
+        // Without users, only the next change makes the node forget a refused one. Without a leader, the log may be stale.
+        if self.is_in_use() && turn.cluster.has_leader() && !turn.cluster.awaits_data() {
+            self.lockout.check_idle();
+        }
     }
 }
 

@@ -45,6 +45,7 @@ pub struct Levels {
     /// This node's hold, and those in the last announcements.
     holds: BTreeMap<NodeId, UpgradeHold>,
     /// The last entry of kind `Level` that this node appended as a leader: its term and level.
+    /// That level is at most `own`.
     appended: Option<(Term, u32)>,
 }
 
@@ -110,6 +111,18 @@ impl Levels {
         // A leader that removes itself is no member any more, and still applies its own entries.
         let lowest = if mutant(Guard::LevelByAll) { self.own } else { others.min(agreed_by(me)) };
         (lowest > self.applied).then_some(lowest)
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &TurnContext) {
+        if let Some((term, level)) = self.appended {
+            turn.check_term("the entry with a level", term);
+            assert!(
+                level <= self.own,
+                "this node has appended the level {level}, but reads only the level {}",
+                self.own
+            );
+        }
     }
 }
 

@@ -56,7 +56,7 @@ pub struct ClusterState {
     levels: Levels,
     /// The time of the first tick without a known leader. `None`: the last tick knew a leader.
     leaderless_since: Option<Moment>,
-    /// The part of the time since then for which the process was stopped.
+    /// The part of the time since then for which the process was stopped. It is zero without such a time.
     leaderless_pauses: Duration,
     /// Why this node serves no data: see [`wrong_cluster`].
     wrong_cluster: Option<Box<WrongCluster>>,
@@ -363,5 +363,25 @@ impl ClusterState {
     /// Whether another node may still need this one to become the leader.
     pub fn awaits_successor(&self) -> bool {
         self.raft.is_handing_over() || (self.stopping == Stopping::HandingOver && !self.has_leader())
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &crate::context::TurnContext) {
+        match self.leaderless_since {
+            Some(since) => turn.check_past("the loss of the leader", since),
+            None => assert!(
+                self.leaderless_pauses.is_zero(),
+                "the pauses of {:?} have outlasted the time without a leader",
+                self.leaderless_pauses
+            ),
+        }
+        self.peers.check_invariants(turn);
+        self.levels.check_invariants(turn);
+    }
+
+    /// The last confirmation that this node has begun.
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn last_read_id(&self) -> ReadId {
+        self.last_read_id
     }
 }

@@ -105,6 +105,7 @@ impl PeerLink {
 pub struct Peers {
     members: BTreeMap<NodeId, PeerLink>,
     /// The links to nodes that this node's log does not name. Mostly, they know later members than this node.
+    /// Each of these links is up, and no such node is in `members`.
     unlisted: BTreeMap<NodeId, PeerLink>,
     foreign: ForeignAddresses,
 }
@@ -226,6 +227,18 @@ impl Peers {
             let address = if link.listed == member.address { link.address } else { member.address.clone() };
             let address = self.foreign.address_of(member.id, &address);
             self.members.insert(member.id, PeerLink { address, listed: member.address.clone(), ..link });
+        }
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &crate::context::TurnContext) {
+        for (id, link) in &self.unlisted {
+            assert!(!self.members.contains_key(id), "node {id} is both a member and unlisted");
+            assert!(link.is_reached(), "the link to the unlisted node {id} stays, although it is down: {link:?}");
+        }
+        for link in self.members.values() {
+            turn.check_past("the start of a link", link.up_since);
+            turn.check_past("the last message of a peer", link.heard_at);
         }
     }
 }

@@ -50,6 +50,8 @@ impl Replica {
                 let proves_lead = self.turn.cluster.raft().is_lead_proven_by((from, instance), term);
                 let is_interleaved = is_interleaved && request.describe().is_short_read();
                 let recipient = Recipient::Peer { from, id, caller, proves_lead, is_interleaved, redis_mark };
+                #[cfg(any(test, feature = "mutants"))]
+                self.turn.ledger.on_arrival(&self.turn.cluster, recipient, &request, effects);
                 self.on_forwarded(recipient, term, request, effects);
             }
             FromNet::ForwardReply { from, id, reply } => self.on_peer_reply((from, id), reply, effects),

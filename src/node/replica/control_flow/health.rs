@@ -19,6 +19,7 @@ use crate::time::compaction::AutoCompactor;
 pub(super) struct KnownProblems {
     problems: Vec<Problem>,
     /// An event may have changed the problems. Some last for less than a tick, and the log must not miss them.
+    /// It is false between turns.
     pub is_outdated: bool,
 }
 

@@ -184,7 +184,14 @@ impl Replica {
         let state = StateMachine::new(config.shared, StartupReplay::new(&cluster, last_at_start));
         let mut replica = Replica {
             placement: LeaderPlacement::new(cluster.id()),
-            turn: TurnContext { now, cluster, state, time: ClusterTime::at_start() },
+            turn: TurnContext {
+                now,
+                cluster,
+                state,
+                time: ClusterTime::at_start(),
+                #[cfg(any(test, feature = "mutants"))]
+                ledger: crate::ledger::RequestLedger::default(),
+            },
             proposer: Proposer::default(),
             pacer: BatchPacer::default(),
             round_pacer: RoundPacer::default(),
@@ -338,6 +345,8 @@ impl Replica {
     /// the other nodes may have gone on.
     pub fn on_pause(&mut self, pause: Duration) {
         self.turn.cluster.on_pause(pause);
+        #[cfg(any(test, feature = "mutants"))]
+        self.turn.ledger.on_pause(pause);
         self.reads.postpone(pause);
         self.interleaved_reads.postpone(pause);
         self.verdicts.postpone(pause);

@@ -86,6 +86,9 @@ impl Replica {
         let is_intact = self.turn.cluster.raft().diverged().is_none();
         let now_ms = self.turn.advance_time();
         for (recipient, id, request) in keep_alives {
+            // A keep-alive needs the confirmation of the lead, but not the applied index.
+            #[cfg(any(test, feature = "mutants"))]
+            self.turn.ledger.check_read(recipient, raftkv_base::LogIndex(u64::MAX));
             let is_unaffected =
                 (are_rights_final && !revoked.contains(&id)) || mutant(Guard::OvertakingKeepAliveSeesLog);
             let verdict = self.keep_alives.judge(&self.turn, id, now_ms);

@@ -24,6 +24,8 @@ impl Replica {
         effects: &mut Effects,
     ) {
         let recipient = Recipient::Client(origin, if_not_leading);
+        #[cfg(any(test, feature = "mutants"))]
+        self.turn.ledger.on_arrival(&self.turn.cluster, recipient, &request, effects);
         if let Some(gate) = &self.login_demand
             && let Err(refusal) = gate.check(&self.turn, recipient, &request)
         {
@@ -80,7 +82,10 @@ impl Replica {
         deadline: Moment,
         effects: &mut Effects,
     ) {
-        match self.decide(arrival, recipient, &request) {
+        let decision = self.decide(arrival, recipient, &request);
+        #[cfg(any(test, feature = "mutants"))]
+        self.check_decision(arrival, recipient, &request, &decision, effects);
+        match decision {
             Decision::Serve => match self.access.check_redis_prefix(recipient) {
                 Ok(()) => self.accept(recipient, request, effects),
                 Err(refusal) => effects.reply(recipient, self.turn.cluster.reply(Err(refusal))),
@@ -133,6 +138,10 @@ impl Replica {
             self.turn.step_raft(Input::NotLeading { peer: from }, effects);
         }
         self.follow_new_leader(effects);
+        #[cfg(any(test, feature = "mutants"))]
+        if let Some(recipient) = self.forwarder.pending().recipient_of(from, id) {
+            self.turn.ledger.on_peer_reply(recipient, &reply);
+        }
         if self.snapshots.reclaimer().has_asked(from, id) {
             return self.snapshots.reclaimer().on_leader_reply(&mut self.turn, reply.result, effects);
         }

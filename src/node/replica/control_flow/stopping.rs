@@ -37,5 +37,7 @@ impl Replica {
         let why = format!("node {} is stopping; ask another one", self.turn.cluster.id());
         self.snapshots.requests().refuse_all(&self.turn.cluster, ErrorCode::ShuttingDown, &why, effects);
         self.node_requests.refuse_if(&self.turn.cluster, ErrorCode::ShuttingDown, &why, |_| true, effects);
+        #[cfg(any(test, feature = "mutants"))]
+        self.check_all_replied(effects);
     }
 }

@@ -27,6 +27,8 @@ impl Replica {
 
     /// Does the periodic work of all components, in five phases. Only the order that a comment names matters within a phase.
     pub fn tick(&mut self, effects: &mut Effects) {
+        #[cfg(any(test, feature = "mutants"))]
+        self.turn.ledger.on_tick(self.turn.now);
         // All later phases need the present time and role.
         self.turn.advance_time();
         self.turn.step_raft(Input::Tick, effects);
@@ -164,6 +166,8 @@ impl Replica {
         }
         self.use_applied_state(effects);
         self.publish_to_other_threads(effects);
+        #[cfg(any(test, feature = "mutants"))]
+        self.turn.ledger.take_replies(effects);
     }
 
     /// Adapts the waiting requests to this turn's changes of the log and the leader, before anything new is proposed.
@@ -267,6 +271,8 @@ impl Replica {
     #[inline]
     fn take_confirmations(&mut self, effects: &mut Effects) {
         for ready in effects.raft.reads_ready.drain(..) {
+            #[cfg(any(test, feature = "mutants"))]
+            self.turn.ledger.on_confirmed(&ready);
             self.reads.on_confirmed(ready.id, ready.index);
             self.interleaved_reads.on_confirmed(ready.id, ready.index);
             self.verdicts.on_confirmed(ready.id, ready.index);

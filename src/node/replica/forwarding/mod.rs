@@ -54,6 +54,7 @@ pub struct Forwarder {
     /// It stays set until a begun pass over `held` is complete.
     release_due: bool,
     /// The leader for which the waiting requests are prepared, and its term.
+    /// If it names a leader, all forwarded reads are with that leader.
     served_by: (Term, Option<NodeId>),
     /// This node leads, and its state may lack a change of the prefix for Redis that an earlier leader has acknowledged.
     /// So it holds the requests that depend on that prefix, until it has applied an entry of its own term.
@@ -387,9 +388,9 @@ impl Forwarder {
     }
 
     #[cfg(any(test, feature = "mutants"))]
-    pub fn check_invariants(&self) {
-        self.pending.check_invariants();
-        self.held.check_invariants();
+    pub fn check_invariants(&self, turn: &TurnContext) {
+        self.pending.check_invariants(turn, self.request_timeout);
+        self.held.check_invariants(turn, self.request_timeout);
         if let (term, Some(_)) = self.served_by {
             let is_awaited = self.former_leaders.is_some() || !self.pending.awaits_writes(term);
             assert!(is_awaited, "a former leader may give back a write, but later writes do not wait for it");
@@ -398,6 +399,76 @@ impl Forwarder {
         let may_hold = leader.is_none() || self.may_lack_prefix;
         assert!(count == 0 || may_hold, "{count} requests of peers are held, although {leader:?} leads");
         assert!(self.release_due || !self.held.is_within_pass(), "a pass over the held requests has stopped halfway");
+        self.check_leader_state(turn);
+    }
+
+    /// Checks the state that belongs to one leader.
+    #[cfg(any(test, feature = "mutants"))]
+    fn check_leader_state(&self, turn: &TurnContext) {
+        let (term, leader) = self.served_by;
+        turn.check_term("the leader of the waiting requests", term);
+        if let Some((awaited_term, until)) = self.former_leaders {
+            turn.check_deadline("the wait for former leaders", until, FORMER_LEADER_WAIT);
+            assert!(
+                leader.is_none() || awaited_term == term,
+                "term {term} awaits the leaders before term {awaited_term}"
+            );
+        }
+        if let Some(leader) = leader {
+            let stale =
+                self.pending.iter().find(|forward| !forward.is_write && (forward.to, forward.term) != (leader, term));
+            assert!(stale.is_none(), "{stale:?} waits for a former leader, although node {leader} leads term {term}");
+        }
+        let leads = leader == Some(turn.cluster.id());
+        assert!(leads || !self.may_lack_prefix, "this node waits for the prefix, although {leader:?} leads");
+        if leads && !self.may_lack_prefix && !self.has_leader_changed(&turn.cluster) {
+            let applied = turn.state.applied();
+            assert!(
+                turn.state.has_applied_own_entry(&turn.cluster),
+                "the leader of term {term} trusts the prefix of entry {applied}"
+            );
+        }
+    }
+
+    /// Asserts the rules of order for a request of an own client that goes on now. `is_repeat`: this node has forwarded it before.
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_order(&self, cluster: &ClusterState, recipient: Recipient, request: &Request, is_repeat: bool) {
+        let Some(origin) = recipient.origin().filter(|_| raftkv_base::guard::asserting()) else { return };
+        let sibling =
+            |forward: &PendingForward| forward.recipient.origin().filter(|other| other.address == origin.address);
+        debug_assert!(
+            !self.has_leader_changed(cluster),
+            "{origin:?} goes on before the requests for {:?}",
+            self.served_by
+        );
+        debug_assert!(!self.held.has_request_before(origin), "{origin:?} overtakes a held request of its connection");
+        if is_repeat {
+            let later = self.pending.iter().find(|forward| sibling(forward).is_some_and(|other| other > origin));
+            debug_assert!(later.is_none(), "{origin:?} is repeated behind {later:?}");
+        }
+        if request.is_write() || origin.is_interleaved {
+            let at_former_leaders = self.pending.iter().take_while(|forward| forward.term < cluster.term());
+            let mut repeatable = at_former_leaders.filter(|forward| forward.is_write && forward.request.is_some());
+            let earlier = repeatable.find(|forward| sibling(forward).is_some_and(|other| other < origin));
+            debug_assert!(earlier.is_none(), "{origin:?} overtakes {earlier:?}, which a former leader may give back");
+        }
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn request_count(&self) -> usize {
+        self.pending.iter().len() + self.held.request_count()
+    }
+
+    /// Whether held requests wait only for the next turn.
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn has_released(&self) -> bool {
+        self.release_due && !self.held.is_empty()
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_idle(&self) {
+        assert!(self.is_idle(), "an idle node forwards or holds requests: {self:?}");
+        assert_eq!(self.former_leaders, None, "an idle node waits for former leaders");
     }
 }
 

@@ -52,6 +52,7 @@ impl PendingForward {
 /// The net thread limits the number of requests.
 #[derive(Debug, Default)]
 pub struct PendingForwards {
+    /// Each request is from an own client that waits for a leader. The ids are below `forward_id_next`, and the terms ascend.
     forwards: BTreeMap<u64, PendingForward>,
     /// How many of `forwards` are reads that any node may answer.
     follower_reads: usize,
@@ -167,11 +168,34 @@ impl PendingForwards {
     }
 
     #[cfg(any(test, feature = "mutants"))]
-    pub fn check_invariants(&self) {
+    pub fn check_invariants(&self, turn: &crate::context::TurnContext, request_timeout: std::time::Duration) {
         let follower_reads = self.forwards.values().filter(|forward| forward.is_follower_read()).count();
         assert_eq!(self.follower_reads, follower_reads, "the count of follower reads differs from the forwarded ones");
         let ids = self.forwards.iter().filter_map(|(id, forward)| Some((forward.recipient.origin()?, *id)));
         assert_eq!(self.ids, ids.collect(), "the index differs from the forwarded requests");
+        for (id, forward) in &self.forwards {
+            assert!(*id < self.forward_id_next, "the id {id} of a forwarded request will be used again");
+            assert!(
+                forward.recipient.waits_for_leader(),
+                "{forward:?} is not from an own client that waits for a leader"
+            );
+            assert_ne!(forward.to, turn.cluster.id(), "this node has forwarded a request to itself");
+            turn.check_term("a forwarded request", forward.term);
+            turn.check_deadline("a forwarded request", forward.deadline, request_timeout + turn.ledger.paused());
+        }
+        let terms = self.forwards.values().map(|forward| forward.term);
+        assert!(terms.is_sorted(), "the terms of the forwarded requests descend: {:?}", self.forwards);
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = &PendingForward> {
+        self.forwards.values()
+    }
+
+    /// The client of the request `id`, if `to` is the node that got it.
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn recipient_of(&self, to: NodeId, id: u64) -> Option<Recipient> {
+        self.forwards.get(&id).filter(|forward| forward.to == to).map(|forward| forward.recipient)
     }
 }
 

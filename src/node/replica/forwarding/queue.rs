@@ -27,7 +27,7 @@ pub struct HeldRequest {
     pub request: Request,
     /// The client gets a reply by then, wherever the request goes.
     pub deadline: Moment,
-    /// The request does not wait here any longer.
+    /// The request does not wait here any longer. This time is after the last tick, and not after `deadline`.
     pub until: Moment,
 }
 
@@ -132,10 +132,26 @@ impl LeaderlessQueue {
     }
 
     #[cfg(any(test, feature = "mutants"))]
-    pub fn check_invariants(&self) {
+    pub fn check_invariants(&self, turn: &crate::context::TurnContext, request_timeout: std::time::Duration) {
         let bytes: usize = self.forwards.iter().map(|held| held.request.describe().memory_bytes()).sum();
         assert_eq!(self.forwards_bytes, bytes, "the counted bytes differ from the sum of the peers' held requests");
         assert!(bytes <= UNCOMMITTED_BYTES_MAX, "the peers' held requests take {bytes} bytes, above the limit");
+        for (origin, held) in &self.requests {
+            assert_eq!(held.recipient.origin(), Some(*origin), "a request is held under another origin");
+            assert!(
+                held.recipient.waits_for_leader(),
+                "{held:?} is held, although its client looks for the leader itself"
+            );
+            assert!(held.until <= held.deadline, "{held:?} is held beyond its deadline");
+            turn.check_deadline("a held request", held.until, crate::limits::LEADER_AWAITED_MAX);
+        }
+        for held in &self.forwards {
+            assert!(matches!(held.recipient, Recipient::Peer { .. }), "{held:?} is held for a peer");
+            turn.check_term("a held request of a peer", held.term);
+            turn.check_within("a held request of a peer", held.until, request_timeout / 2);
+        }
+        let times = self.forwards.iter().map(|held| held.until);
+        assert!(times.is_sorted(), "the times of the peers' held requests descend: {:?}", self.forwards);
     }
 
     #[cfg(any(test, feature = "mutants"))]
@@ -146,6 +162,11 @@ impl LeaderlessQueue {
     #[cfg(any(test, feature = "mutants"))]
     pub fn forward_count(&self) -> usize {
         self.forwards.len()
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn request_count(&self) -> usize {
+        self.requests.len() + self.forwards.len()
     }
 }
 

@@ -179,4 +179,12 @@ impl NodeHealth {
             holds_lease: turn.now < turn.state.shared().served.until(),
         }
     }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &TurnContext) {
+        turn.check_past("the last drain of the clients", self.drained_at);
+        self.refusal_report.check_invariants();
+        self.observer.check_invariants(turn);
+        self.stall_detector.check_invariants();
+    }
 }

@@ -29,6 +29,7 @@ struct ObservedPeer {
     last_report_at: Moment,
     /// The first of the consecutive checks that have missed the peer.
     missed_at: Option<Moment>,
+    /// It is set only together with `missed_at`.
     is_reported_down: bool,
 }
 
@@ -127,6 +128,20 @@ impl ClusterObserver {
         }
         for member in before.all().filter(|member| members.get(member.id).is_none()) {
             events.add(now, member.id, ClusterEventKind::Removed);
+        }
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &TurnContext) {
+        turn.check_within("the pause of the observer", self.next_check_at, CHECK_INTERVAL);
+        if let Some(term) = self.led_term {
+            turn.check_term("the last reported leader", term);
+        }
+        for (id, peer) in &self.peers {
+            assert!(
+                peer.missed_at.is_some() || !peer.is_reported_down,
+                "node {id} is reported down, but is not missed"
+            );
         }
     }
 }

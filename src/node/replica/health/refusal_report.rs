@@ -23,6 +23,7 @@ struct Reading {
 #[derive(Clone, Copy, Debug, Default)]
 struct LimitHistory {
     last_rise: Reading,
+    /// Its total does not exceed that of `last_rise`.
     last_warning: Reading,
 }
 
@@ -67,6 +68,16 @@ impl RefusalReport {
             if age < SHOWN_FOR {
                 problems.push(Problem::Refusals { limit, total, is_over: age >= OVER_AFTER });
             }
+        }
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self) {
+        for history in &self.limits {
+            assert!(
+                history.last_warning.total <= history.last_rise.total,
+                "a warning names unseen refusals: {history:?}"
+            );
         }
     }
 }

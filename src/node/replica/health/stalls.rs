@@ -33,6 +33,7 @@ const TICK_STEP_MAX: Duration = Duration::from_secs(1);
 struct ProgressTimer<P> {
     /// `None`: no work is pending.
     position: Option<P>,
+    /// It is zero without a `position`.
     waited: Duration,
 }
 
@@ -80,6 +81,18 @@ impl StallDetector {
             }
         }
         stalls
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self) {
+        let timers = [
+            (self.persist.position.is_some(), self.persist.waited),
+            (self.commit.position.is_some(), self.commit.waited),
+            (self.apply.position.is_some(), self.apply.waited),
+        ];
+        for (is_pending, waited) in timers {
+            assert!(is_pending || waited.is_zero(), "a stage without work has waited for {waited:?}: {self:?}");
+        }
     }
 }
 

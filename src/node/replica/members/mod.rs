@@ -76,6 +76,7 @@ pub struct MembershipManager {
     /// The members that the net thread knows.
     /// The peers in [`ClusterState`] are exactly these members, without this node.
     known: KnownMembers,
+    /// Their deadlines are after the last tick.
     changes: Vec<PendingChange>,
     /// `None`: this node has only an id and an address.
     settings: Option<MemberSettings>,
@@ -314,12 +315,30 @@ impl MembershipManager {
     }
 
     #[cfg(any(test, feature = "mutants"))]
-    pub fn check_invariants(&self, cluster: &ClusterState) {
+    pub fn check_invariants(&self, turn: &TurnContext) {
+        let cluster = &turn.cluster;
         let (members, peers) = (&self.known.members, cluster.peers());
         let mut others = members.all().map(|member| member.id).filter(|id| *id != cluster.id());
         assert_eq!(others.find(|id| peers.get(id).is_none()), None, "a known member is no peer");
         let stranger = peers.iter().map(|(id, _)| *id).find(|id| *id == cluster.id() || members.get(*id).is_none());
         assert_eq!(stranger, None, "a peer is this node itself, or no known member");
+        for change in &self.changes {
+            turn.check_deadline("a change of the members", change.deadline, self.request_timeout);
+            turn.check_own_entry("a change of the members", (change.term, change.index));
+        }
+        if let Some((_, id)) = self.unrecorded {
+            assert_eq!(self.cluster_id, Some(id), "the directory would record the id of another cluster");
+        }
+        self.publisher.check_invariants(turn);
+        self.rejoin_requester.check_invariants(turn);
+        self.rejoin_requests.check_invariants(turn);
+        self.rejoin_progress.check_invariants(turn);
+        self.stop_waiters.check_invariants(turn);
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn request_count(&self) -> usize {
+        self.changes.len()
     }
 }
 

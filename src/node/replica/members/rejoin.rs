@@ -31,6 +31,7 @@ const STALLED_AFTER: Duration = REJOIN_SILENCE_MIN.saturating_mul(2);
 /// The side of the node with the new directory.
 #[derive(Debug, Default)]
 pub struct RejoinRequester {
+    /// Only a directory that may rejoin sends requests.
     last_request: Option<Moment>,
 }
 
@@ -46,6 +47,17 @@ impl RejoinRequester {
             effects
                 .net
                 .push(ToNet::Tell { to: Some(leader), note: PeerNote::Rejoin(turn.cluster.directory().instance) });
+        }
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &TurnContext) {
+        if let Some(sent) = self.last_request {
+            turn.check_past("the last request for a rejoin", sent);
+            assert!(
+                turn.cluster.directory().may_rejoin,
+                "this node has asked for a rejoin at {sent:?}, without the option"
+            );
         }
     }
 }
@@ -82,6 +94,17 @@ impl RejoinProgress {
         let (_, since) = self.best?;
         (turn.now.since(since) >= STALLED_AFTER)
             .then_some(Problem::RejoinStalled { id: turn.cluster.id(), after: STALLED_AFTER })
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &TurnContext) {
+        if let Some((lag, since)) = self.best {
+            turn.check_past("the progress of a rejoin", since);
+            assert!(
+                turn.cluster.directory().may_rejoin,
+                "this node awaits a rejoin with the lag {lag}, without the option"
+            );
+        }
     }
 }
 
@@ -146,6 +169,16 @@ impl RejoinRequests {
             && replying_directory == asking
             && turn.cluster.raft().keeps_up(id)
             && (is_old_silent || mutant(Guard::RejoinAfterSilence))
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &TurnContext) {
+        for (_, arrived_at) in self.requests.values() {
+            turn.check_past("a request for a rejoin", *arrived_at);
+        }
+        for at in self.duplicated_at.values() {
+            turn.check_past("the report of a duplicate id", *at);
+        }
     }
 }
 

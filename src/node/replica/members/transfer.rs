@@ -17,6 +17,7 @@ struct PendingTransfer {
 
 #[derive(Debug, Default)]
 pub struct Transfers {
+    /// Their deadlines are after the last tick.
     pending: Vec<PendingTransfer>,
 }
 
@@ -51,6 +52,18 @@ impl Transfers {
 
     pub fn give_up(&mut self, effects: &mut Effects) {
         reply_outcome_unknown(self.pending.drain(..), "this node is stopping", effects);
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &TurnContext, request_timeout: std::time::Duration) {
+        for pending in &self.pending {
+            turn.check_deadline("a transfer", pending.deadline, request_timeout);
+        }
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn request_count(&self) -> usize {
+        self.pending.len()
     }
 }
 

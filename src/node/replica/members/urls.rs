@@ -18,6 +18,7 @@ pub struct MemberUrls {
     announced: BTreeMap<NodeId, Bytes>,
     /// The last URL that this node has proposed for each member, and the term of that entry. A leader never repeats a proposal:
     /// a state with the maximum number of URLs drops that of the lowest id at once, even if that node is still a member.
+    /// Each of these members is in `announced`.
     proposed: BTreeMap<NodeId, (Term, Bytes)>,
 }
 
@@ -50,6 +51,14 @@ impl MemberUrls {
         let routine = Arc::new(Routine::new(Instruction::all(notes)));
         if turn.propose_with_timestamp(CommandKind::Routine(routine), effects).is_ok() {
             self.proposed.extend(news.into_iter().map(|(node, url)| (*node, (term, url.clone()))));
+        }
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &TurnContext) {
+        for (node, (term, url)) in &self.proposed {
+            turn.check_term("the entry with a URL", *term);
+            assert!(self.announced.contains_key(node), "node {node} has announced no URL, but {url:?} is proposed");
         }
     }
 }

@@ -16,6 +16,7 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub struct LimitAnnouncer {
     /// The limit, and the time of the next note. `None`: the limit has never changed.
+    /// The limit is the one in the budget.
     next: Option<(u64, Moment)>,
 }
 
@@ -34,6 +35,16 @@ impl LimitAnnouncer {
         if let Some((bytes, due_at)) = self.next.as_mut().filter(|(_, due_at)| *due_at <= now) {
             *due_at = now + REPEAT_INTERVAL;
             effects.net.push(ToNet::Tell { to: None, note: PeerNote::DataLimit { sent: now, bytes: *bytes } });
+        }
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &crate::context::TurnContext, own_limit: Option<u64>) {
+        if let Some((bytes, due_at)) = self.next {
+            assert_eq!(Some(bytes), own_limit, "this node announces another limit than it has");
+            if due_at > Moment::ZERO {
+                turn.check_deadline("the note about the limit", due_at, REPEAT_INTERVAL);
+            }
         }
     }
 }

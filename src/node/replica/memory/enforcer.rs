@@ -39,6 +39,7 @@ const UNKNOWN_REST: &str =
 pub struct MemoryEnforcer {
     limits: Option<MemoryLimits>,
     /// The least usable memory since its last clear rise.
+    /// It exists together with `limits`, and does not exceed their usable memory.
     usable_bytes_min: Option<u64>,
     peak: RecentPeak,
     sample: Option<Sample>,
@@ -150,6 +151,16 @@ impl MemoryEnforcer {
             return false;
         }
         evict(&turn.state, estimate, limits, without_history)
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self) {
+        let (least, usable) = (self.usable_bytes_min, self.limits.map(|limits| limits.usable_bytes));
+        assert!(
+            least.is_some() == usable.is_some() && least <= usable,
+            "the least usable memory is {least:?} of {usable:?}"
+        );
+        assert!(self.limits.is_some() || self.sample.is_none(), "{:?} was taken without limits", self.sample);
     }
 }
 

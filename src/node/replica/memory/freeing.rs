@@ -33,4 +33,11 @@ impl HistoryFreer {
             turn.state.shared().served.write().store.free_trimmed();
         }
     }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &TurnContext) {
+        if let Some(at) = self.step_at {
+            turn.check_deadline("the pause between two steps of freeing", at, STEP_INTERVAL);
+        }
+    }
 }

@@ -79,4 +79,9 @@ impl ListLimiter {
         self.has_unfreed = !lists.free_ended(lowered!(FREED_REFERENCES_MAX));
         self.review_at = turn.now + REVIEW_INTERVAL;
     }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &TurnContext) {
+        turn.check_within("the pause between two reviews of the lists", self.review_at, REVIEW_INTERVAL);
+    }
 }

@@ -27,6 +27,14 @@ impl HistoryTurnover {
         self.sample.get_or_insert((now, newest));
         now < self.short_until
     }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &crate::context::TurnContext) {
+        turn.check_within("the report of a short history", self.short_until, SHORT_HISTORY_AGE);
+        if let Some((at, _)) = self.sample {
+            turn.check_past("the sample of the history", at);
+        }
+    }
 }
 
 #[cfg(test)]

@@ -162,4 +162,18 @@ impl LeaderPlacement {
             self.last_hand_over.map(|(at, to, reason)| HandOver::new(to, turn.now.since(at), reason.to_string()));
         Some(status)
     }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &TurnContext) {
+        turn.check_within("a round of the placement", self.next_round, ROUND_INTERVAL);
+        turn.check_term("the suspension of the priorities", self.suspended_term);
+        let takes_part = self.priority.is_some();
+        assert!(
+            takes_part || self.last_hand_over.is_none(),
+            "{:?} has happened without placement",
+            self.last_hand_over
+        );
+        self.reports.check_invariants(turn);
+        self.policy.check_invariants(turn);
+    }
 }

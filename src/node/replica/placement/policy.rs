@@ -78,9 +78,11 @@ pub struct Policy {
     me: NodeId,
     term: Term,
     resigned_term: Option<Term>,
+    /// It is empty while a successor is awaited.
     advantages: Vec<Advantage>,
     /// The successor of a hand-over whose result is not known yet.
     awaited: Option<NodeId>,
+    /// One for each member at most, with a length from [`BACK_OFF_MIN`] to [`BACK_OFF_MAX`].
     back_offs: Vec<BackOff>,
 }
 
@@ -177,6 +179,31 @@ impl Policy {
                 back_off.until = now + back_off.length;
             }
             None => self.back_offs.push(BackOff { member, length: BACK_OFF_MIN, until: now + BACK_OFF_MIN }),
+        }
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &crate::context::TurnContext) {
+        turn.check_term("the policy of the placement", self.term);
+        assert_ne!(self.awaited, Some(self.me), "this node awaits itself as its successor");
+        assert!(
+            self.awaited.is_none() || self.advantages.is_empty(),
+            "advantages have outlasted a hand-over: {self:?}"
+        );
+        for advantage in &self.advantages {
+            turn.check_past("the advantage of a candidate", advantage.since);
+        }
+        for (at, back_off) in self.back_offs.iter().enumerate() {
+            assert!(
+                self.back_offs[..at].iter().all(|other| other.member != back_off.member),
+                "node {} has two back-offs",
+                back_off.member
+            );
+            assert!(
+                (BACK_OFF_MIN..=BACK_OFF_MAX).contains(&back_off.length),
+                "the length of {back_off:?} is out of range"
+            );
+            turn.check_within("a back-off", back_off.until, back_off.length);
         }
     }
 }

@@ -27,6 +27,7 @@ impl Peer {
     }
 }
 
+/// It has one report of each peer at most.
 #[derive(Debug, Default)]
 pub struct ReceivedReports(Vec<Peer>);
 
@@ -63,5 +64,13 @@ impl ReceivedReports {
         let reaches_majority =
             |time: &Duration| round_trips().filter(|other| other <= time).count() >= voters.len() / 2;
         round_trips().filter(reaches_majority).min()
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &crate::context::TurnContext) {
+        for (at, peer) in self.0.iter().enumerate() {
+            assert!(self.0[..at].iter().all(|other| other.id != peer.id), "node {} has two fitness reports", peer.id);
+            turn.check_past("a fitness report", peer.arrived);
+        }
     }
 }

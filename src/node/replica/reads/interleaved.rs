@@ -139,6 +139,8 @@ impl InterleavedReads {
         self.rounds.retain(|round| round.end > first.number);
         if self.rounds.back().is_none_or(|round| round.end < self.arrivals) {
             let id = turn.cluster.request_read_index(turn.now, ConfirmedBy::Majority, &mut effects.raft);
+            #[cfg(any(test, feature = "mutants"))]
+            turn.ledger.on_confirmation_begun(id, self.unplaced.iter().map(|read| read.recipient));
             let index =
                 if mutant(Guard::ReadAfterEarlierWrites) { LogIndex::ZERO } else { turn.cluster.raft().view().last };
             self.rounds.push_back(Round { id, end: self.arrivals, index, is_confirmed: false });
@@ -164,6 +166,8 @@ impl InterleavedReads {
         let Some(last) = take_first(&mut self.rounds, is_complete).last() else { return };
         let store = turn.state.store();
         for read in take_first(&mut self.unplaced, |read| read.number < last.end) {
+            #[cfg(any(test, feature = "mutants"))]
+            turn.ledger.check_confirmed(read.recipient, turn.state.applied());
             read.reply(&turn.cluster, store.view(), effects);
         }
     }
@@ -221,7 +225,8 @@ impl InterleavedReads {
     }
 
     #[cfg(any(test, feature = "mutants"))]
-    pub fn check_invariants(&self, term: Term) {
+    pub fn check_invariants(&self, turn: &TurnContext, request_timeout: Duration) {
+        let term = turn.cluster.term();
         let reads = self.placed.iter().map(|placed| &placed.read).chain(&self.unplaced);
         for (read, next) in reads.clone().zip(reads.skip(1)) {
             assert!(read.number < next.number, "interleaved read {} waits before read {}", read.number, next.number);
@@ -234,6 +239,19 @@ impl InterleavedReads {
         let ends = self.rounds.iter().map(|round| round.end).chain([self.arrivals + 1]);
         let ascend = ends.is_sorted_by(|end, next| end < next);
         assert!(ascend, "the rounds do not ascend within the {} arrivals: {:?}", self.arrivals, self.rounds);
+        for read in self.placed.iter().map(|placed| &placed.read).chain(&self.unplaced) {
+            turn.check_deadline("an interleaved read", read.deadline, request_timeout + turn.ledger.paused());
+            assert!(read.number < self.arrivals, "{read:?} is not among the {} arrivals", self.arrivals);
+            assert!(read.recipient.is_interleaved(), "{read:?} waits among the interleaved reads");
+        }
+        for placed in &self.placed {
+            turn.check_own_entry("the place of an interleaved read", (placed.read.term, placed.index));
+        }
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn request_count(&self) -> usize {
+        self.placed.len() + self.unplaced.len()
     }
 }
 

@@ -46,6 +46,7 @@ pub struct PendingReads {
     /// The reads that this node has admitted as the leader, and that have not asked for their confirmation.
     leader_reads: Vec<(Recipient, Request)>,
     /// The same for a follower.
+    /// Only own clients read at a follower.
     follower_reads: Vec<(Recipient, Request)>,
     queue: ConfirmationQueue<Request>,
     /// The last batch with a forwarded read that has needed a round.
@@ -170,11 +171,17 @@ impl PendingReads {
         if readable.is_empty() {
             return waiting;
         }
+        debug_assert!(
+            turn.state.is_settled() || !raftkv_base::guard::asserting(),
+            "reads would see a partly applied entry"
+        );
         let leader = turn.cluster.leader();
         let has_diverged = turn.cluster.raft().diverged().is_some();
         let mut clock = ReadClock { now: turn.now, time: &mut turn.time, keep_alives };
         let store = turn.state.store();
         for (recipient, request) in readable.into_iter().flat_map(|batch| batch.items) {
+            #[cfg(any(test, feature = "mutants"))]
+            turn.ledger.check_read(recipient, turn.state.applied());
             let reply = match Permit::new(store.view(), recipient.caller(), &request) {
                 _ if has_diverged => Some(reply::read_of_wrong_state(turn.cluster.id(), leader.clone())),
                 Err(refusal) => Some(Reply { result: Err(refusal), leader: leader.clone() }),
@@ -245,5 +252,19 @@ impl PendingReads {
     #[cfg(any(test, feature = "mutants"))]
     pub fn check_invariants(&self, turn: &TurnContext) {
         self.queue.check_invariants(turn);
+        let of_peer = self.follower_reads.iter().find(|(recipient, _)| recipient.origin().is_none());
+        assert!(of_peer.is_none(), "this node reads as a follower for another node: {of_peer:?}");
+    }
+
+    /// Another node leads.
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_following(&self) {
+        assert!(self.leader_reads.is_empty(), "a follower keeps the reads of a leader: {:?}", self.leader_reads);
+        self.queue.check_following();
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn request_count(&self) -> usize {
+        self.leader_reads.len() + self.follower_reads.len() + self.queue.request_count()
     }
 }

@@ -45,6 +45,11 @@ impl RoundPacer {
         self.controller.start(now);
         self.controller.on_quota_stop(now, time);
     }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &crate::context::TurnContext) {
+        self.controller.check_invariants(turn);
+    }
 }
 
 #[cfg(test)]

@@ -24,6 +24,7 @@ pub enum ConfirmedBy {
 pub struct Batch<T> {
     pub items: Vec<(Recipient, T)>,
     pub confirmed_by: ConfirmedBy,
+    /// It is after the last tick, and within the request timeout and the pauses of the process.
     pub deadline: Moment,
     /// The requests must see the log up to here, whatever their read index is.
     index_min: LogIndex,
@@ -32,6 +33,7 @@ pub struct Batch<T> {
 /// It needs no limit of its own, because the net thread limits the number of requests.
 #[derive(Debug)]
 pub struct ConfirmationQueue<T> {
+    /// Raft fails the batches for a majority when this node loses the lead.
     unconfirmed: BTreeMap<ReadId, Batch<T>>,
     /// By the index that must be applied first.
     /// No list is empty, and no index is below the `index_min` of its batches. Between turns, each index is unapplied, unless the
@@ -62,6 +64,8 @@ impl<T> ConfirmationQueue<T> {
         out: &mut Outputs,
     ) -> ReadId {
         let id = turn.cluster.request_read_index(turn.now, confirmed_by, out);
+        #[cfg(any(test, feature = "mutants"))]
+        turn.ledger.on_confirmation_begun(id, items.iter().map(|(recipient, _)| *recipient));
         let deadline = turn.now + self.request_timeout;
         self.unconfirmed.insert(id, Batch { items, confirmed_by, deadline, index_min: LogIndex::ZERO });
         id
@@ -145,6 +149,37 @@ impl<T> ConfirmationQueue<T> {
             let applied = turn.state.applied();
             assert!(*index > applied, "a confirmed batch waits for entry {index}, but entry {applied} is applied");
         }
+        for batch in self.all_batches() {
+            turn.check_deadline(
+                "a batch of reads or verdicts",
+                batch.deadline,
+                self.request_timeout + turn.ledger.paused(),
+            );
+        }
+        if let Some((id, _)) = self.unconfirmed.last_key_value() {
+            assert!(
+                *id <= turn.cluster.last_read_id(),
+                "a batch waits for the confirmation {id:?}, which has not begun"
+            );
+        }
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn all_batches(&self) -> impl Iterator<Item = &Batch<T>> {
+        self.confirmed.values().flatten().chain(self.unconfirmed.values())
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn request_count(&self) -> usize {
+        self.all_batches().map(|batch| batch.items.len()).sum()
+    }
+
+    /// Another node leads.
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_following(&self) {
+        let id =
+            self.unconfirmed.iter().find(|(_, batch)| batch.confirmed_by == ConfirmedBy::Majority).map(|(id, _)| id);
+        assert_eq!(id, None, "a batch of a follower waits for a majority");
     }
 }
 

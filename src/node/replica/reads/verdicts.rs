@@ -73,6 +73,8 @@ impl PendingVerdicts {
 
     pub fn send_confirmed(&mut self, turn: &TurnContext, effects: &mut Effects) {
         for (recipient, reply) in self.queue.take_readable(turn).into_iter().flat_map(|batch| batch.items) {
+            #[cfg(any(test, feature = "mutants"))]
+            turn.ledger.check_confirmed(recipient, turn.state.applied());
             effects.reply(recipient, turn.cluster.reply(reply));
         }
     }
@@ -91,5 +93,16 @@ impl PendingVerdicts {
     pub fn check_invariants(&self, turn: &TurnContext) {
         assert!(self.admitted.is_empty(), "verdicts have not asked for their confirmation: {:?}", self.admitted);
         self.queue.check_invariants(turn);
+    }
+
+    /// Another node leads.
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_following(&self) {
+        self.queue.check_following();
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn request_count(&self) -> usize {
+        self.admitted.len() + self.queue.request_count()
     }
 }

@@ -92,6 +92,7 @@ pub struct Scripts {
     proposed_bytes: usize,
     last_number: u64,
     /// The worker may know effects that will never be applied.
+    /// Between turns, it is set only while a script is running or proposed, because nothing else resets it.
     has_void_effects: bool,
     /// It exists only while `is_busy` is set, because writes must not wait without a script.
     write_pause: Option<WritePause>,
@@ -278,6 +279,13 @@ impl Scripts {
         if self.running.is_empty() {
             return;
         }
+        debug_assert!(
+            self.running.iter().all(|(_, script)| script.commit <= turn.state.applied())
+                || !raftkv_base::guard::asserting(),
+            "a script would run on entry {}, before the commit index at its arrival: {:?}",
+            turn.state.applied(),
+            self.running
+        );
         let settled_before = self.proposed.keys().next().copied().unwrap_or(self.last_number + 1);
         self.last_number += self.running.len() as u64;
         let of_job = |(number, script): &(u64, OpenScript)| JobScript {
@@ -324,8 +332,8 @@ impl Scripts {
     }
 
     #[cfg(any(test, feature = "mutants"))]
-    pub fn check_invariants(&self, cluster: &ClusterState) {
-        self.queue.check_invariants(cluster);
+    pub fn check_invariants(&self, turn: &TurnContext) {
+        self.queue.check_invariants(turn, self.request_timeout);
         let has_scripts = !self.queue.is_empty() || !self.running.is_empty() || !self.proposed.is_empty();
         assert_eq!(self.is_busy, has_scripts, "`is_busy` does not show whether a script is open");
         assert!(self.is_busy || self.write_pause.is_none(), "{:?} has outlasted all scripts", self.write_pause);
@@ -334,11 +342,29 @@ impl Scripts {
         let numbers = self.proposed.keys().chain(self.running.iter().map(|(number, _)| number)).copied();
         let ascend = numbers.clone().chain([self.last_number + 1]).is_sorted_by(|number, next| number < next);
         assert!(ascend, "the runs {:?} do not ascend up to {}", Vec::from_iter(numbers), self.last_number);
+        let awaits_results = !self.running.is_empty() || !self.proposed.is_empty();
+        assert!(
+            awaits_results || !self.has_void_effects,
+            "void effects block the jobs, but no script waits for its result"
+        );
+        if let Some(write_pause) = self.write_pause {
+            turn.check_within("a write pause", write_pause.until, WRITE_PAUSE_FOR_LOG);
+        }
     }
 
     #[cfg(any(test, feature = "mutants"))]
     pub fn proposed_count(&self) -> usize {
         self.proposed.len()
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn request_count(&self) -> usize {
+        self.queue.request_count() + self.running.len() + self.proposed.len()
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn is_proposed(&self, number: u64) -> bool {
+        self.proposed.contains_key(&number)
     }
 }
 

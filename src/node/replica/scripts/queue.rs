@@ -75,6 +75,7 @@ pub struct ScriptQueue {
     /// Between turns, this node leads the term of each script here and in `backlog`.
     arrivals: VecDeque<OpenScript>,
     /// About as many as the worker runs in [`JOB_TIME`]. So the result of a quick script seldom waits for a slow one.
+    /// It is at least 1, and at most [`JOB_SCRIPTS_MAX`].
     job_scripts_max: usize,
     /// Counts the jobs from the backlog.
     backlog_jobs: u64,
@@ -191,7 +192,7 @@ impl ScriptQueue {
     }
 
     #[cfg(any(test, feature = "mutants"))]
-    pub fn check_invariants(&self, cluster: &crate::cluster::ClusterState) {
+    pub fn check_invariants(&self, turn: &crate::context::TurnContext, request_timeout: std::time::Duration) {
         assert_eq!(self.turns.len(), self.backlog.len(), "the fair queue and the backlog differ in length");
         let scripts = self.backlog.values().map(|(script, _)| &**script).chain(&self.arrivals);
         for (script, next) in scripts.clone().zip(scripts.clone().skip(1)) {
@@ -199,8 +200,24 @@ impl ScriptQueue {
                 script.arrival < next.arrival && script.commit <= next.commit && script.deadline <= next.deadline;
             assert!(ascends, "the queued scripts are out of order: {script:?}, {next:?}");
         }
-        let stale = scripts.map(|script| script.term).find(|term| !cluster.leads_in(*term));
+        for script in scripts.clone() {
+            assert!(script.deadline > turn.now, "{script:?} is still queued at {:?}", turn.now);
+            turn.check_within("a queued script", script.deadline, request_timeout);
+        }
+        let stale = scripts.map(|script| script.term).find(|term| !turn.cluster.leads_in(*term));
         assert_eq!(stale, None, "a script is queued for a term that this node does not lead");
+        let misplaced = self.backlog.iter().find(|(arrival, (script, _))| **arrival != script.arrival);
+        assert!(misplaced.is_none(), "a script has the key of another one: {misplaced:?}");
+        assert!(
+            (1..=JOB_SCRIPTS_MAX).contains(&self.job_scripts_max),
+            "a job may take {} scripts",
+            self.job_scripts_max
+        );
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn request_count(&self) -> usize {
+        self.retries.len() + self.backlog.len() + self.arrivals.len()
     }
 }
 

@@ -38,6 +38,7 @@ pub enum LogGrowth {
 #[derive(Debug)]
 pub struct PostponedSnapshot {
     growth: LogGrowth,
+    /// It is less than [`WAIT_MAX`] before the last tick, and not after `round_since`.
     since: Moment,
     round_since: Moment,
     /// `None`: the first round has not begun.
@@ -69,6 +70,12 @@ impl PostponedSnapshot {
             self.round_last = end_of_backlog;
         }
         None
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &TurnContext) {
+        turn.check_deadline("a postponed snapshot", self.since + WAIT_MAX, WAIT_MAX);
+        assert!(self.since <= self.round_since, "a round has begun before the snapshot was postponed: {self:?}");
     }
 }
 

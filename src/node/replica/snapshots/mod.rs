@@ -167,9 +167,24 @@ impl SnapshotScheduler {
     }
 
     #[cfg(any(test, feature = "mutants"))]
-    pub fn check_invariants(&self, turn: &TurnContext) {
+    pub fn check_invariants(&self, turn: &TurnContext, request_timeout: std::time::Duration) {
         let applied = turn.state.applied();
         assert!(!self.owes_snapshot || !turn.state.is_settled(), "a snapshot is owed for the settled entry {applied}");
-        self.requests.check_invariants(turn);
+        self.requests.check_invariants(turn, request_timeout);
+        if let Some(postponed) = &self.postponed {
+            postponed.check_invariants(turn);
+        }
+        self.staggering.check_invariants(turn);
+        self.reclaimer.check_invariants(turn);
+        assert_eq!(
+            self.staggering.is_writing(),
+            self.reclaimer.is_writing(),
+            "only the staggering or only the reclaimer knows of a snapshot in progress"
+        );
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn request_count(&self) -> usize {
+        self.requests.request_count()
     }
 }

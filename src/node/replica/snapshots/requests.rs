@@ -94,12 +94,20 @@ impl SnapshotRequests {
     }
 
     #[cfg(any(test, feature = "mutants"))]
-    pub fn check_invariants(&self, turn: &TurnContext) {
+    pub fn check_invariants(&self, turn: &TurnContext, request_timeout: std::time::Duration) {
         let applied = turn.state.applied();
         if turn.cluster.level() >= SNAPSHOTS_LEVEL {
             let ready = self.0.iter().find(|request| !request.is_dispatched && request.at_least <= applied);
             assert!(ready.is_none(), "{ready:?} is not dispatched, although entry {applied} is applied");
         }
+        for request in &self.0 {
+            turn.check_deadline("a request for a snapshot", request.deadline, request_timeout);
+        }
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn request_count(&self) -> usize {
+        self.0.len()
     }
 }
 

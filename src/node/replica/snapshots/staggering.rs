@@ -33,6 +33,7 @@ pub struct Staggering {
     own: SnapshotPhase,
     /// The time of the last change of `own`.
     since: Moment,
+    /// Unless this node is idle, its last note is less than [`REPEAT_INTERVAL`] before the last tick.
     told_at: Moment,
     /// The last note of each voter, and its time.
     phases: BTreeMap<NodeId, (SnapshotPhase, Moment)>,
@@ -109,5 +110,21 @@ impl Staggering {
     fn announce_phase(&mut self, now: Moment, effects: &mut Effects) {
         self.told_at = now;
         effects.net.push(ToNet::Tell { to: None, note: PeerNote::Snapshot { sent: now, phase: self.own } });
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &TurnContext) {
+        assert!(self.since <= self.told_at, "the peers have not been told the phase: {self:?}");
+        if self.own != SnapshotPhase::Idle {
+            turn.check_deadline("the note about a snapshot", self.told_at + REPEAT_INTERVAL, REPEAT_INTERVAL);
+        }
+        for (_, at) in self.phases.values() {
+            turn.check_past("a peer's note about a snapshot", *at);
+        }
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn is_writing(&self) -> bool {
+        self.own == SnapshotPhase::Writing
     }
 }

@@ -285,7 +285,8 @@ impl StateMachine {
     }
 
     #[cfg(any(test, feature = "mutants"))]
-    pub fn check_invariants(&self, cluster: &ClusterState) {
+    pub fn check_invariants(&self, turn: &crate::context::TurnContext) {
+        let cluster = &turn.cluster;
         let (applied, begun, commit) = (self.applied, self.last_begun(), cluster.raft().commit_index());
         assert!(begun <= commit, "entry {begun} is applied, but the commit index is {commit}");
         assert!(
@@ -297,5 +298,12 @@ impl StateMachine {
         if self.is_settled() && applied > LogIndex::ZERO {
             assert_eq!(self.revision(), store.view().revision(), "the noted revision differs from the store's");
         }
+        self.read_gaps.check_invariants(turn);
+    }
+
+    /// No entry begins before this time.
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn read_gap_end(&self) -> Moment {
+        self.read_gaps.gap_end()
     }
 }

@@ -21,6 +21,7 @@ pub struct ReadGaps {
     /// The beginning of the current long entry. `None`: it is the first of its series.
     entry_began_at: Option<Moment>,
     /// The time of the series' long entries since its first entry, or since its last gap.
+    /// It stays below [`READ_GAP_INTERVAL`].
     unreadable_for: Duration,
     gap_end: Moment,
 }
@@ -47,5 +48,13 @@ impl ReadGaps {
             self.gap_end = now + READ_GAP;
         }
         self.series_until = now.max(self.gap_end) + READ_GAP;
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &crate::context::TurnContext) {
+        turn.check_within("a gap for the readers", self.gap_end, READ_GAP);
+        turn.check_within("a series of long entries", self.series_until, 2 * READ_GAP);
+        assert!(self.gap_end <= self.series_until, "a gap outlasts its series: {self:?}");
+        assert!(self.unreadable_for < READ_GAP_INTERVAL, "the readers have not got their gap: {self:?}");
     }
 }

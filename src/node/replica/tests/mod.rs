@@ -11,6 +11,7 @@ mod installing;
 mod interleaved_reads;
 mod keep_alives;
 mod leases;
+mod ledger;
 mod long_entries;
 mod lost_history;
 mod members;

@@ -53,6 +53,13 @@ impl ClusterClock {
     pub fn now_ms(&self) -> u64 {
         self.timestamp_ms
     }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &crate::context::TurnContext) {
+        if let Some(at) = self.at {
+            turn.check_past("the last step of the cluster time", at);
+        }
+    }
 }
 
 #[cfg(test)]

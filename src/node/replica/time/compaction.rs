@@ -99,6 +99,16 @@ impl AutoCompactor {
         self.samples.drain(..expired.checked_sub(1)?);
         self.samples.front().map(|(_, revision)| *revision)
     }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &TurnContext) {
+        let ascend =
+            self.samples.iter().is_sorted_by(|(at, revision), (next_at, next)| at <= next_at && revision < next);
+        assert!(ascend, "the samples of the revision do not ascend: {:?}", self.samples);
+        if let Some(since) = self.waits_since {
+            turn.check_past("the last compaction", since);
+        }
+    }
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ use crate::state_machine::StateMachine;
 #[derive(Debug, Default)]
 pub struct ExpiryScheduler {
     /// The last entry that this node has proposed. The next one waits until that entry is applied.
+    /// While this node leads that term, its log has the entry.
     proposed: (Term, LogIndex),
     last: LastExpiry,
     /// A peer may have restarted. Its clock then counts from the last timestamp, and lags until it applies a newer one.
@@ -93,6 +94,16 @@ impl ExpiryScheduler {
             }
             Err(_) => self.last = LastExpiry::Refused,
         }
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &TurnContext) {
+        turn.check_own_entry("the last expiry", self.proposed);
+        let has_entry = self.proposed.1 > LogIndex::ZERO;
+        assert!(
+            has_entry || !matches!(self.last, LastExpiry::Proposed),
+            "an expiry is proposed without an entry: {self:?}"
+        );
     }
 }
 

@@ -26,6 +26,7 @@ pub(super) struct HistoryGap {
     time_ms: u64,
     phase: Phase,
     /// The memory is too small for the missing versions.
+    /// It is set only together with `is_evicted`.
     awaits_memory: bool,
     is_evicted: bool,
     is_alone: bool,
@@ -98,6 +99,11 @@ impl HistoryGap {
             HistoryLoss::AwaitsPeer
         };
         (self.phase == Phase::Lost).then_some(Problem::HistoryLost { before: self.oldest, loss })
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self) {
+        assert!(self.is_evicted || !self.awaits_memory, "a gap without an eviction waits for memory: {self:?}");
     }
 }
 

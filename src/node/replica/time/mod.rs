@@ -84,13 +84,16 @@ impl ClusterTime {
     }
 
     #[cfg(any(test, feature = "mutants"))]
-    pub fn check_invariants(&self, applied_time_ms: u64) {
+    pub fn check_invariants(&self, turn: &TurnContext) {
+        let applied_time_ms = turn.state.applied_time_ms();
         // A timestamp is at least 1, because 0 stands for none.
         let now_ms = self.now_ms().max(1);
         assert!(
             now_ms >= applied_time_ms,
             "the cluster time {now_ms} is behind the applied timestamp {applied_time_ms}"
         );
+        self.clock.check_invariants(turn);
+        self.outage.check_invariants(turn);
     }
 }
 

@@ -20,6 +20,7 @@ const OUTAGE_MIN: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub struct Outage {
+    /// It is closed once this node has followed a leader for half of [`OUTAGE_MIN`].
     is_open: bool,
     /// Since when this node follows a leader.
     following_since: Option<Moment>,
@@ -47,6 +48,15 @@ impl Outage {
         // A leader that fails at once may not have committed its extension.
         if self.following_since.is_some_and(|since| now.since(since) > OUTAGE_MIN / 2) {
             self.is_open = false;
+        }
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &crate::context::TurnContext) {
+        if let Some(since) = self.following_since {
+            turn.check_past("the first tick with a leader", since);
+            let followed = turn.ledger.ticked_at().since(since);
+            assert!(!self.is_open || followed <= OUTAGE_MIN / 2, "the outage is open after {followed:?} with a leader");
         }
     }
 }

@@ -27,6 +27,7 @@ const STEP_ITEMS: usize = 2048;
 #[derive(Debug, Default)]
 pub struct HistoryRefiller {
     refill: Option<Box<HistoryRefill>>,
+    /// It exists only during a refill.
     request: Option<BlockRequest>,
     /// Chooses the peer.
     failures: usize,
@@ -126,6 +127,21 @@ impl HistoryRefiller {
         self.request = None;
         self.pause = Duration::ZERO;
         self.paused_until = paused_until;
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &TurnContext) {
+        if let Some(request) = &self.request {
+            assert!(self.refill.is_some(), "node {} is asked for a block without a refill", request.peer);
+            turn.check_within("the request for a block", request.deadline, REPLY_TIMEOUT);
+        }
+        assert!(self.pause <= RESTART_PAUSE, "the refill pauses for {:?}", self.pause);
+        turn.check_within("the pause of the refill", self.paused_until, RESTART_PAUSE);
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn is_refilling(&self) -> bool {
+        self.refill.is_some()
     }
 }
 

@@ -326,6 +326,19 @@ impl HistoryTrimmer {
             self.warned_at = Some(turn.now);
         }
     }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &TurnContext, budget: &DataBudget) {
+        turn.check_term("the last trim", self.proposed.0);
+        if let Some(wait) = self.compaction_wait {
+            turn.check_term("the wait for a compaction", wait.term);
+            turn.check_past("the wait for a compaction", wait.since);
+        }
+        assert!(budget.has_quota() || self.forced.is_none(), "the trim {:?} is forced without a quota", self.forced);
+        if let Some(gap) = &self.gap {
+            gap.check_invariants();
+        }
+    }
 }
 
 /// Whether the leader trims the revisions that it lacks at once.

@@ -28,6 +28,7 @@ const NEXT_POLL_WITHIN: Duration = Duration::from_millis(50);
 pub struct WatchedEntries {
     /// The last appended entry that may change a watched key.
     last: LogIndex,
+    /// At most [`READ_INDEX_REQUESTS_MAX`].
     requests_left: u32,
     all_watched_until: Moment,
 }
@@ -120,5 +121,11 @@ impl WatchedEntries {
         entry.kind == EntryKind::Commands
             && raftkv_api::protobuf::read_envelope(&entry.data)
                 .is_ok_and(|envelope| envelope.commands.iter().any(is_watched))
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &TurnContext) {
+        assert!(self.requests_left <= READ_INDEX_REQUESTS_MAX, "too many ReadIndex requests are left: {self:?}");
+        turn.check_within("the watch of all entries", self.all_watched_until, NEXT_POLL_WITHIN);
     }
 }

@@ -50,9 +50,20 @@ impl UnappliedCopies {
     }
 
     #[cfg(any(test, feature = "mutants"))]
-    pub fn check_invariants(&self) {
+    pub fn check_invariants(&self, turn: &crate::context::TurnContext) {
         self.reserved.check_invariants("copied values");
         let bytes = self.reserved.bytes;
         assert!(bytes <= UNAPPLIED_COPIES_BYTES_MAX, "the unapplied entries may copy {bytes} bytes, above the limit");
+        turn.check_term("the reservation for copied values", self.term);
+        if turn.cluster.leads_in(self.term) {
+            self.reserved.check_in_log(turn, "copied values");
+        }
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_idle(&self, turn: &crate::context::TurnContext) {
+        if self.term == turn.cluster.term() {
+            self.reserved.check_idle(turn, "copied values");
+        }
     }
 }

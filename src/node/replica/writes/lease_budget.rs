@@ -74,10 +74,16 @@ impl LeaseBudget {
     }
 
     #[cfg(any(test, feature = "mutants"))]
-    pub fn check_invariants(&self) {
+    pub fn check_invariants(&self, turn: &TurnContext) {
         self.unapplied.check_invariants("leases");
         let bytes = self.unapplied.bytes;
         assert!(bytes.is_multiple_of(LEASE_BYTES), "the {bytes} reserved bytes are no whole number of leases");
+        self.unapplied.check_in_log(turn, "leases");
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_idle(&self, turn: &TurnContext) {
+        self.unapplied.check_idle(turn, "leases");
     }
 }
 

@@ -82,7 +82,7 @@ pub struct PendingWrites {
     writes: VecDeque<PendingWrite>,
     /// Writes whose entries were replaced in this node's log. Another node's log may still have them, so they can still
     /// take effect.
-    /// Their indexes are after the applied one.
+    /// Their indexes are after the applied one, and each of them has a recipient.
     replaced: BTreeMap<(LogIndex, Term, usize), PendingWrite>,
     revocations: PendingRevocations,
     request_timeout: Duration,
@@ -170,6 +170,10 @@ impl PendingWrites {
                 results.next();
                 continue;
             };
+            debug_assert!(
+                write.term == id.term || !raftkv_base::guard::asserting(),
+                "{write:?} gets the results of {id:?}"
+            );
             if write.awaits_keys(view) {
                 let own_results = results.by_ref().take(write.length).collect();
                 self.revocations.hold(write, own_results, view);
@@ -254,7 +258,8 @@ impl PendingWrites {
     }
 
     #[cfg(any(test, feature = "mutants"))]
-    pub fn check_invariants(&self, cluster: &ClusterState, applied: LogIndex) {
+    pub fn check_invariants(&self, turn: &crate::context::TurnContext) {
+        let (cluster, applied) = (&turn.cluster, turn.state.applied());
         for (write, next) in self.writes.iter().zip(self.writes.iter().skip(1)) {
             let (end, start) = ((write.index, write.position + write.length), (next.index, next.position));
             assert!(end <= start, "a write ends at {end:?}, but the next one starts at {start:?}");
@@ -276,6 +281,37 @@ impl PendingWrites {
         if let Some((index, ..)) = self.replaced.keys().next() {
             assert!(*index > applied, "a replaced write waits for entry {index}, but entry {applied} is applied");
         }
+        for (key, write) in &self.replaced {
+            assert_eq!(*key, (write.index, write.term, write.position), "a replaced write has the key of another one");
+            assert!(write.recipient.is_some(), "the replaced {write:?} stays without a recipient");
+        }
+        for write in self.all_writes().filter(|write| write.recipient.is_some()) {
+            let retry_deadline = write.repeatable.as_ref().map_or(Moment::ZERO, |repeatable| repeatable.retry_deadline);
+            turn.check_deadline("a write", write.deadline.max(retry_deadline), self.request_timeout);
+            turn.check_term("a write", write.term);
+            assert!(write.length > 0, "{write:?} has no command");
+        }
+        self.revocations.check_invariants();
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    fn all_writes(&self) -> impl Iterator<Item = &PendingWrite> {
+        self.writes.iter().chain(self.replaced.values()).chain(self.revocations.writes())
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn recipients(&self) -> impl Iterator<Item = Recipient> {
+        self.all_writes().filter_map(|write| write.recipient)
+    }
+
+    /// An expired write stays until its entry is applied or replaced, which needs a leader.
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_idle(&self, turn: &crate::context::TurnContext) {
+        let commit = turn.cluster.raft().commit_index();
+        let is_open =
+            |write: &&PendingWrite| write.recipient.is_some() || (write.index > commit && turn.cluster.has_leader());
+        let open = self.all_writes().find(is_open);
+        assert!(open.is_none(), "an idle node with the commit index {commit} has the write {open:?}");
     }
 }
 

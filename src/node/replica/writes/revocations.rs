@@ -24,6 +24,7 @@ struct HeldWrite {
 
 #[derive(Debug, Default)]
 pub struct PendingRevocations {
+    /// Each write has a recipient, a result for each command, and at least one such lease.
     held: Vec<HeldWrite>,
 }
 
@@ -57,5 +58,21 @@ impl PendingRevocations {
     /// Removes the recipients of the writes that have reached their deadline.
     pub fn take_expired(&mut self, now: Moment) -> impl Iterator<Item = Recipient> {
         self.held.extract_if(.., move |held| held.write.deadline <= now).filter_map(|held| held.write.recipient)
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn writes(&self) -> impl Iterator<Item = &PendingWrite> {
+        self.held.iter().map(|held| &held.write)
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self) {
+        for HeldWrite { write, results } in &self.held {
+            assert!(
+                write.recipient.is_some() && !write.revoked_leases.is_empty(),
+                "{write:?} is held without a reason"
+            );
+            assert_eq!(results.len(), write.length, "the held results differ from the commands of {write:?}");
+        }
     }
 }

@@ -281,6 +281,12 @@ impl Call {
         &mut self.io.out
     }
 
+    /// The length of [`Call::output`].
+    #[inline]
+    pub fn output_bytes(&self) -> usize {
+        self.io.out.len()
+    }
+
     /// The memory of the messages that the handler has not taken yet.
     pub fn unread_bytes(&self) -> usize {
         if self.io.inbox.is_empty() { 0 } else { self.input_bytes }

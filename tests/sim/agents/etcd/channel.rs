@@ -3,7 +3,6 @@
 use super::gateway;
 use super::http2::Http2Client;
 use super::prelude::*;
-use crate::agents::FIRST_AGENT;
 
 pub type StreamId = u32;
 

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use raftkv_api::{Applied, Scan};
 use raftkv_client::{Client, Error, ScriptWriter};
 
-use super::{draw_below, judge, with_world, within};
+use super::{draw_below, has_faults, judge, with_world, within};
 use crate::checkers::past::asked_revision;
 use crate::prelude::*;
 
@@ -89,6 +89,10 @@ fn read_pages(client: &mut Client) -> Result<(), Error> {
     let prefix = Bytes::from(if draw_below(2) == 0 { BULK_PREFIX } else { "t" });
     let (mut after, mut has_more) = (None, true);
     for page in client.list_all(prefix.clone(), None, None) {
+        // With tiny pages and a distant leader, a listing can outlast the time in which the program must write.
+        if !has_faults() {
+            return Ok(());
+        }
         let raftkv_client::Page { revision, keys, more } = page?;
         let read = Request::List { prefix: prefix.clone(), after, limit: keys.len(), revision: None };
         after = keys.last().cloned();

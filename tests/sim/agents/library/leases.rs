@@ -3,7 +3,6 @@
 use raftkv_client::{Client, Error, HeldLease};
 
 use super::{die, draw_below, draw_ms, has_faults, judge, pause, simulated_time, with_process, with_world, within};
-use crate::nemesis::DRIFT_PPM;
 use crate::prelude::*;
 
 const TRUST: &str = "library: a holder trusts its lease only as long as the cluster has promised";

@@ -19,7 +19,6 @@ use self::dialer::Sockets;
 pub use self::leases::{hold_lease, hold_lock};
 pub use self::watches::{watch_one, watch_several};
 use super::EventHandler;
-use crate::nemesis::DRIFT_PPM;
 use crate::prelude::*;
 use crate::threads::{self, SimThread};
 

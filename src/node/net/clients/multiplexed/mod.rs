@@ -434,3 +434,52 @@ pub fn idle_connections(table: &ConnectionTable) -> impl Iterator<Item = (Moment
     let of_clients = table.iter().filter(|(_, connection)| connection.pool == ConnectionPool::Clients);
     of_clients.filter_map(|(id, connection)| Some((connection.idle_since()?, id)))
 }
+
+#[cfg(any(test, feature = "mutants"))]
+impl MultiplexedClient {
+    /// Only for a connection that is on no list.
+    pub fn check_at_rest(&self, id: ConnectionId) {
+        assert!(!self.has_work(), "{id:?} is on no list, but has work in {self:?}; is due: {}", self.is_due);
+        let must_close = match self.protocol.phase() {
+            ConnectionPhase::Broken(_) => true,
+            ConnectionPhase::Finished => self.output.is_empty(),
+            _ => false,
+        };
+        assert!(!must_close, "{id:?} stays open in {self:?}");
+        assert!(
+            self.written_bytes == 0 || !self.output.is_empty(),
+            "the empty output of {id:?} counts {} bytes",
+            self.written_bytes
+        );
+    }
+}
+
+#[cfg(any(test, feature = "mutants"))]
+impl MultiplexedPort {
+    /// The loop takes its next turn at `wakes_at`, unless an event comes earlier.
+    pub fn check_invariants(&self, table: &ConnectionTable, dispatcher: &Dispatcher, wakes_at: Option<Instant>) {
+        if let Drain::Until(until) = self.drain {
+            assert!(until > table.now(), "the drain goes on after {until:?}");
+            assert!(
+                wakes_at.is_some_and(|at| at <= until),
+                "the loop wakes at {wakes_at:?}, but the drain ends at {until:?}"
+            );
+        }
+        for (id, connection) in table.entries() {
+            let ConnectionRole::Multiplexed(client) = &connection.role else { continue };
+            #[cfg(feature = "mutants")]
+            client.protocol.check_invariants();
+            if client.is_input_paused {
+                // Only the next step resumes the input, and the reply to a call causes that step.
+                let will_step =
+                    connection.is_listed() || dispatcher.waiting().count() + dispatcher.admission().requests() > 0;
+                assert!(will_step, "nothing will resume the input of {id:?}");
+            }
+        }
+    }
+
+    #[cfg(feature = "mutants")]
+    pub fn check_idle(&self) {
+        self.open(0).protocol.check_idle();
+    }
+}

@@ -71,6 +71,16 @@ pub trait MultiplexedProtocol: Send {
     fn delays_drain(&self) -> bool {
         false
     }
+
+    /// Panics if an invariant of the connection is violated. Call it between two turns, and before [`MultiplexedProtocol::on_close`].
+    /// A check changes nothing, reads no clock and logs nothing, so that each seed of the simulator keeps its trace.
+    #[cfg(feature = "mutants")]
+    fn check_invariants(&self) {}
+
+    /// Panics if closed connections have left anything in the state that all connections of the port share. Only a protocol can reach
+    /// that state, so open a new protocol for this call. No loop of the port may have a client.
+    #[cfg(feature = "mutants")]
+    fn check_idle(&self) {}
 }
 
 /// Tells the loop whether it may or must close a connection.

@@ -250,3 +250,16 @@ impl DelayControl {
         }
     }
 }
+
+#[cfg(any(test, feature = "mutants"))]
+impl DelayControl {
+    /// `timed_requests` is recounted from the charges in flight.
+    pub fn check_invariants(&self, timed_requests: u64) {
+        assert_eq!(u64::from(self.timed_requests), timed_requests, "the timed requests of {self:?}");
+        let is_running = matches!(self.timer, Timer::Started | Timer::Running(_));
+        assert_eq!(is_running, timed_requests > 0, "whether the timer runs: {self:?}");
+        assert!(timed_requests <= 2, "the timer was taken over twice: {self:?}");
+        assert!((WINDOW_MIN..=WINDOW_MAX).contains(&self.window), "the window is out of range: {self:?}");
+        assert!(self.calibration_samples_left <= CALIBRATION_SAMPLES, "the calibration is too long: {self:?}");
+    }
+}

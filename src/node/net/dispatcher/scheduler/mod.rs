@@ -54,6 +54,7 @@ pub type SchedulerPosition = (RequestClass, QueuePosition);
 /// The windows and fair queues of one loop. `W` is the type of a queue's entries, the *waiters*.
 pub struct Scheduler<W> {
     classes: [ClassState<W>; RequestClass::ALL.len()],
+    /// True at least while a request waits, or a window measures a delay.
     needs_tick: bool,
     /// The latest second of the cluster time, and the local time at which a tick first saw this second.
     cluster_second: Option<(u64, Moment)>,
@@ -201,5 +202,32 @@ impl<W> Scheduler<W> {
 
     pub fn window_of(&self, class: RequestClass) -> u64 {
         self.classes[class as usize].window.limit()
+    }
+}
+
+#[cfg(any(test, feature = "mutants"))]
+impl<W> Scheduler<W> {
+    pub fn waiters(&self) -> impl Iterator<Item = &W> {
+        self.classes.iter().flat_map(|class| class.queue.iter())
+    }
+
+    /// A class whose next waiters would fit into its window.
+    pub fn admissible_class(&self) -> Option<RequestClass> {
+        RequestClass::ALL.into_iter().find(|class| {
+            let ClassState { window, queue, .. } = &self.classes[*class as usize];
+            queue.next_cost().is_some_and(|cost| window.has_capacity(cost))
+        })
+    }
+
+    /// `charges` are those of all requests without a reply.
+    pub fn check_invariants(&self, charges: impl Iterator<Item = Charge> + Clone) {
+        for ClassState { window, queue, .. } in &self.classes {
+            window.check_invariants(charges.clone());
+            let waiters = queue.len();
+            assert!(
+                self.needs_tick || (waiters == 0 && !window.is_timing()),
+                "no tick is due for {waiters} waiters and {window:?}"
+            );
+        }
     }
 }

@@ -41,7 +41,9 @@ pub struct AdmissionWindow {
     pub limit_max: u64,
     /// The largest charge for one request, so that [`LARGE_REQUESTS_MIN`] requests always fit.
     charge_max: u64,
+    /// The sum of the regular charges of the requests without a reply.
     in_flight: u64,
+    /// The sum of their express charges. It is at most [`EXPRESS_ALLOWANCE`].
     express_in_flight: u64,
     /// Adapts the limit to the measured delays. It is `None` for a window with a fixed limit.
     control: Option<DelayControl>,
@@ -123,5 +125,34 @@ impl AdmissionWindow {
         self.limit = control.window().min(self.limit_max.max(WINDOW_MIN));
         self.charge_max = if control.is_calibrating() { self.limit } else { self.limit / LARGE_REQUESTS_MIN };
         control.is_timing()
+    }
+}
+
+#[cfg(any(test, feature = "mutants"))]
+impl AdmissionWindow {
+    pub fn is_timing(&self) -> bool {
+        self.control.as_ref().is_some_and(DelayControl::is_timing)
+    }
+
+    /// Like [`AdmissionWindow::find_capacity`], but changes nothing.
+    pub fn has_capacity(&self, cost: u64) -> bool {
+        self.in_flight + cost.min(self.charge_max) <= self.limit
+            || (cost <= EXPRESS_COST_MAX && self.express_in_flight + cost <= EXPRESS_ALLOWANCE)
+    }
+
+    /// `charges` are those of all requests without a reply.
+    pub fn check_invariants(&self, charges: impl Iterator<Item = Charge>) {
+        let (mut regular, mut express, mut timed) = (0, 0, 0);
+        for charge in charges.filter(|charge| charge.class == self.class) {
+            regular += u64::from(charge.regular);
+            express += u64::from(charge.express);
+            timed += u64::from(charge.timed);
+        }
+        assert_eq!((self.in_flight, self.express_in_flight), (regular, express), "the charges of {self:?}");
+        assert!(express <= EXPRESS_ALLOWANCE, "the express part is overfull: {self:?}");
+        assert!(self.charge_max <= self.limit, "a request may never fit: {self:?}");
+        if let Some(control) = &self.control {
+            control.check_invariants(timed);
+        }
     }
 }

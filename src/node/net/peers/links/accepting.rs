@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use raftkv_api::CloseReason;
-use raftkv_base::guard::{Guard, mutant};
+use raftkv_base::guard::{Guard, asserting, mutant};
 use raftkv_base::{InstanceId, Member, NodeId, is_dialable};
 use raftkv_interthread::cluster_events::ClusterEventKind;
 use raftkv_interthread::events::{ConnectionId, FromNet};
@@ -19,7 +19,7 @@ use super::{Arrival, InboundLink, LinkIo, Links};
 use crate::peers::duplicates::{self, DuplicateDetector, Holder, LinkOwner, ProcessIdentity};
 
 /// The maximum number of different refusals that the log reports. Without this limit, any program could fill the log.
-const REFUSALS_LOGGED_MAX: usize = 64;
+pub(super) const REFUSALS_LOGGED_MAX: usize = 64;
 
 /// The connection on which a hello has arrived. It has passed the rules of TLS.
 pub struct HelloSource {
@@ -101,6 +101,10 @@ impl Links {
         if older.is_some() {
             self.maybe_leave_hung_process(io, &hello.from);
         }
+        debug_assert!(
+            self.inbound_connection(from) == older.as_ref().map(|(older, _)| *older) || !asserting(),
+            "the older connection of node {from} would stay open"
+        );
         io.accept(id, &hello.from, encoded(&self.me.welcome()));
         let cluster = hello.from.cluster;
         self.inbound.insert(

@@ -32,7 +32,7 @@ pub enum InputEnd {
 pub(super) struct Arrival {
     read_at: Moment,
     end: InputEnd,
-    /// The input counts as a sign of life until then.
+    /// The input counts as a sign of life until then. It is at most [`BUCKET_CAPACITY`] after `read_at`.
     counts_until: Moment,
 }
 
@@ -68,6 +68,14 @@ impl Arrival {
     #[inline]
     pub fn is_progressing(&self, now: Moment) -> bool {
         now < self.counts_until
+    }
+}
+
+#[cfg(any(test, feature = "mutants"))]
+impl Arrival {
+    pub fn check_invariants(&self, now: Moment) {
+        assert!(self.read_at <= now, "{self:?} lies after {now:?}");
+        assert!(self.counts_until <= self.read_at + BUCKET_CAPACITY, "the bucket overflows: {self:?}");
     }
 }
 

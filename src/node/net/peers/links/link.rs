@@ -34,12 +34,13 @@ pub struct Link {
     /// `Moved`.
     pub(super) reported: Arc<str>,
     pub(super) state: LinkState,
+    /// It is empty until the socket has connected.
     pub(super) queue: LinkQueue,
     pub(super) backoff: Backoff,
     /// The number of the present attempt to connect. Each name look-up carries the number of its attempt, so the loop
     /// can ignore outdated results.
     pub(super) dial: u64,
-    /// The time at which the socket stopped accepting queued bytes.
+    /// The time at which the socket stopped accepting queued bytes. It is `None` while the queue is empty.
     pub(super) stalled_since: Option<Moment>,
     /// How often in a row the link has ended soon after it came up.
     pub(super) flaps: u32,
@@ -267,6 +268,61 @@ impl Link {
             LinkState::Up(_) if mutant(Guard::StalledLinkClosed) => None,
             LinkState::Up(_) => self.stalled_since.map(|since| since + limits.link_write_deadline),
         }
+    }
+}
+
+#[cfg(any(test, feature = "mutants"))]
+impl Link {
+    pub(in crate::peers) fn is_stalled(&self) -> bool {
+        self.stalled_since.is_some()
+    }
+
+    pub(super) fn check_invariants(&self, peer: raftkv_base::NodeId, limits: &NetLimits, now: Moment) {
+        self.addresses.check_invariants();
+        self.queue.check_invariants();
+        self.backoff.check_invariants();
+        let queued = self.queue.bytes();
+        let has_connected = self.connection().is_some() && !self.is_connecting();
+        assert!(has_connected || queued == 0, "{queued} bytes wait for node {peer} without a connection");
+        if let Some(since) = self.stalled_since {
+            assert!(queued > 0 && since <= now, "the link to node {peer} stalls since {since:?} with {queued} bytes");
+        }
+        let wait_max = match &self.state {
+            LinkState::Waiting { .. } => limits.dial_backoff_max.max(limits.dial_backoff_min) * 3 / 2,
+            LinkState::Resolving => return,
+            LinkState::Connecting { .. } => limits.dial_deadline,
+            LinkState::Handshaking { .. } => limits.hello_deadline,
+            LinkState::Up(up) => {
+                self.check_up(peer, up, now);
+                if !self.is_stalled() {
+                    return;
+                }
+                limits.link_write_deadline
+            }
+        };
+        let deadline = self.deadline(limits);
+        assert!(
+            deadline.is_some_and(|at| at <= now + wait_max),
+            "the link to node {peer} may wait for {wait_max:?} after {now:?}, and its deadline is {deadline:?}"
+        );
+    }
+
+    fn check_up(&self, peer: raftkv_base::NodeId, up: &Up, now: Moment) {
+        assert!(up.since <= now, "the link to node {peer} is up since {:?}, and it is {now:?}", up.since);
+        assert!(!self.has_tried_tls, "the next attempt to reach node {peer} would skip TLS");
+        assert!(
+            self.flaps >= LINK_FLAPS_MAX || self.backoff.is_shortest(),
+            "the link to node {peer} is up after {} flaps, and keeps {:?}",
+            self.flaps,
+            self.backoff
+        );
+        // `reported` is empty after consensus has known the peer by a stand-in.
+        assert!(
+            self.reported.is_empty() || raftkv_base::is_same_address(&self.reported, &self.dialed_address),
+            "node {peer} is reached at {}, and consensus knows {}",
+            self.dialed_address,
+            self.reported
+        );
     }
 }
 

@@ -15,12 +15,15 @@
 //! | `accepting`, `receiving` | accepts the links of peers; takes their messages |
 //! | `arrival` | whether a frame that is still arriving is a sign of life |
 //! | `report` | answers a query for the members |
+//! | `invariants` | checks the links between two turns, in tests |
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
 mod accepting;
 mod arrival;
 mod connecting;
+#[cfg(any(test, feature = "mutants"))]
+mod invariants;
 mod link;
 mod receiving;
 mod report;
@@ -100,17 +103,18 @@ pub struct Links {
     shared: Arc<SharedState>,
     redis: Arc<SharedRedis>,
     roster: SharedRoster,
-    /// The links on which this node sends.
+    /// The links on which this node sends. Each other member has a link, and so may a guest.
     links: BTreeMap<NodeId, Link>,
     /// Identifies the last hello that this node has sent. It consists of a random id of this process and a counter.
     attempt: HelloId,
-    /// The newest accepted connection of each peer.
+    /// The newest accepted connection of each peer. These are exactly the connections with the role `Peer`.
     inbound: BTreeMap<NodeId, InboundLink>,
     /// When consensus next learns of the frames that are still arriving. `None`: there are none.
     arrivals_due: Option<Moment>,
     /// The term and the time of this node's last heartbeat: see [`Links::close_backlogs_without_heartbeats`].
     last_heartbeat: Option<(Term, Moment)>,
     /// The process id in the last accepted hello of each peer. A different id means that the peer has restarted.
+    /// Only a peer with a link has an entry.
     processes: BTreeMap<NodeId, NonZeroU64>,
     /// The reasons for refused handshakes that have been logged already.
     refusals: BTreeSet<String>,
@@ -125,7 +129,7 @@ pub struct Links {
 /// A connection on which a peer sends to this node.
 struct InboundLink {
     connection: ConnectionId,
-    /// The cluster id from the peer's handshake.
+    /// The cluster id from the peer's handshake. It equals this node's id, if both are known.
     cluster: Option<ClusterId>,
     process: ProcessIdentity,
     /// Identifies the hello, so that a delayed older hello of the same process can't replace this connection.

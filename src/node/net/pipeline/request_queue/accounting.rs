@@ -22,7 +22,7 @@ use crate::{Admission, MemoryPressure, RequestQueue};
 const PAST_GETS_MAX: usize = 32;
 
 /// The amounts of one request in flight, or their sums for a connection.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct BytesInFlight {
     /// The memory of the writes.
     pub writing_bytes: usize,

@@ -106,6 +106,8 @@ impl RequestQueue {
         pressure: MemoryPressure,
         pending: &'a mut Vec<PendingRequest>,
     ) -> &'a mut PendingRequest {
+        #[cfg(any(test, feature = "mutants"))]
+        self.check_release(&dispatched);
         let slot = &mut self.slots[self.next_to_dispatch];
         let RequestState::Waiting { mut request, if_not_leading } = std::mem::replace(&mut slot.state, dispatched)
         else {

@@ -24,12 +24,15 @@
 //! | `deferred_read` | lets a read wait for the memory for its reply |
 //! | `own_read` | a read that the connection sends for itself |
 //! | `group_slots` | gives consecutive writes one slot |
+//! | `invariants` | checks the queue in tests |
 
 mod accounting;
 pub(crate) mod deferred_read;
 mod dispatching;
 mod group_slots;
 mod interleaving;
+#[cfg(any(test, feature = "mutants"))]
+mod invariants;
 mod ordering;
 mod own_read;
 mod replies;
@@ -146,8 +149,10 @@ pub struct RequestQueue {
     /// The sequence number of the oldest slot.
     first_sequence: u64,
     /// The index of the first slot that may still need a dispatch.
+    /// No earlier slot is `Waiting`, unless the queue is aborted. No slot from here on is in flight.
     next_to_dispatch: usize,
     in_flight: RequestsInFlight,
+    /// The sums over the `Dispatched` slots.
     bytes: BytesInFlight,
     pub pacing: Pacing,
     /// All members support interleaved reads and script pipelines.
@@ -170,6 +175,8 @@ pub struct RequestQueue {
     output: BytesMut,
     /// The unsent bytes that the loop has moved from `output` into the port's pool.
     pub(crate) shared_output_bytes: usize,
+    #[cfg(any(test, feature = "mutants"))]
+    releases: invariants::ReleaseHistory,
 }
 
 impl RequestQueue {
@@ -198,6 +205,8 @@ impl RequestQueue {
             expected_reply_bytes: VALUE_BYTES_MAX,
             last_reply_bytes: 0,
             output: BytesMut::new(),
+            #[cfg(any(test, feature = "mutants"))]
+            releases: Default::default(),
         }
     }
 

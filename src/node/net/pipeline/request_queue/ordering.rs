@@ -125,3 +125,15 @@ impl RequestsInFlight {
         self.reads -= 1;
     }
 }
+
+#[cfg(any(test, feature = "mutants"))]
+impl RequestsInFlight {
+    /// `reads` and `writes` are recounted from the slots.
+    pub fn check_invariants(&self, reads: usize, writes: usize, has_script_pipeline: bool) {
+        assert_eq!((self.reads, self.writes), (reads, writes), "the reads and the writes in flight");
+        assert!(reads == 0 || writes == 0, "reads and writes are in flight together: {self:?}");
+        let has_script = writes > 0 && self.last_write == WriteOrder::Script;
+        assert!(!has_script || writes == 1, "a script is in flight with other writes: {self:?}");
+        assert!(has_script || !has_script_pipeline, "a script pipeline is open without its request: {self:?}");
+    }
+}

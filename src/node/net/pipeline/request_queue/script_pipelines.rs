@@ -95,3 +95,20 @@ impl RequestQueue {
         }
     }
 }
+
+#[cfg(any(test, feature = "mutants"))]
+impl RequestQueue {
+    pub(super) fn check_script_pipelines(&self) {
+        let scripts = &self.scripts;
+        assert!((1..=PIPELINED_SCRIPTS_MAX).contains(&scripts.scripts_max), "the limit is out of range: {scripts:?}");
+        if scripts.is_in_flight() && !self.is_aborted() {
+            let is_script =
+                |slot: &&super::Slot| matches!(slot.state, RequestState::Waiting { request: Request::Script(_), .. });
+            let later = self.slots.range(self.next_to_dispatch..).take_while(is_script).count();
+            assert!(
+                scripts.in_flight > 1 && later + 1 >= scripts.in_flight,
+                "{later} later scripts wait for {scripts:?}"
+            );
+        }
+    }
+}

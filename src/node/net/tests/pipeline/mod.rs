@@ -40,7 +40,7 @@ fn talk() -> Talk {
 impl Talk {
     fn advance(&mut self) {
         match self.pipeline.decode_and_dispatch(&mut self.admission, &mut self.pending) {
-            Ok(OtherSide::Client) => {}
+            Ok(OtherSide::Client) => self.pipeline.check_invariants(),
             Ok(OtherSide::Peer(hello)) => panic!("{hello:?} from a client"),
             Err(reason) => self.closed = Some(reason),
         }

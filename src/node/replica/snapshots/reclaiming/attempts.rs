@@ -10,7 +10,7 @@ use crate::jobs::DiskUsage;
 
 /// The pause doubles with each failure, from `PAUSE_MIN` up to `PAUSE_MAX`.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
-const PAUSE_MAX: Duration = Duration::from_secs(5 * 60);
+pub const PAUSE_MAX: Duration = Duration::from_secs(5 * 60);
 
 /// One attempt to replace the files by a snapshot.
 #[derive(Clone, Copy, Debug)]
@@ -66,5 +66,13 @@ impl AttemptHistory {
             usage.newest_bytes = usage.newest_bytes.min(2 * success.estimated_bytes);
         }
         usage
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &crate::context::TurnContext) {
+        assert!(self.pause <= PAUSE_MAX, "the pause after a failure is {:?}", self.pause);
+        if let Some((_, retry_at)) = self.refusal {
+            turn.check_within("the pause after a refused snapshot", retry_at, PAUSE_MAX);
+        }
     }
 }

@@ -48,6 +48,11 @@ impl OwedSnapshot {
             turn.state.applied() > after || (turn.cluster.has_leader() && turn.cluster.level() >= TRANSACTIONS_LEVEL);
         (gets_entry && why_no_snapshot(&turn.cluster).is_none()).then_some(after)
     }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &TurnContext) {
+        turn.check_within("the pause before the fallback", self.paused_until, RETRY_PAUSE);
+    }
 }
 
 /// Causes an entry that changes nothing. The caller needs a deadline, because the proposal may be refused or lost.

@@ -75,6 +75,7 @@ const READERS_WAIT_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
 pub struct SpaceReclaimer {
+    /// Each phase has a deadline, except for `Measuring`, which the background thread always ends.
     phase: Phase,
     ticked_at: Moment,
     round: ReclaimRound,
@@ -433,5 +434,40 @@ impl SpaceReclaimer {
     pub fn problems(&self) -> impl Iterator<Item = Problem> {
         let blocked = self.lacking_bytes.map(|bytes| Problem::SnapshotLacksSpace { bytes });
         blocked.into_iter().chain(self.is_history_unsaved.then_some(Problem::HistoryUnsaved))
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &TurnContext) {
+        match self.phase {
+            Phase::Idle { until } => turn.check_within("the pause of the reclaimer", until, attempts::PAUSE_MAX),
+            Phase::Measuring => {}
+            Phase::AskingLeader { deadline, .. } => {
+                turn.check_deadline("the question for the leader", deadline, REPLY_WAIT_MAX)
+            }
+            Phase::AwaitingSnapshot { deadline, .. } => {
+                turn.check_within("the wait for a snapshot", deadline, CHECK_WAIT_MAX)
+            }
+            Phase::AwaitingMajority { since, .. } => {
+                turn.check_deadline("the wait for a majority", since + MAJORITY_WAIT_MAX, MAJORITY_WAIT_MAX)
+            }
+            Phase::AwaitingEntry { deadline, .. } => {
+                turn.check_within("the wait for an entry", deadline, MAJORITY_WAIT_MAX)
+            }
+            Phase::AwaitingDrop { deadline, .. } => {
+                turn.check_deadline("the wait for the drop of the log", deadline, MAJORITY_WAIT_MAX)
+            }
+            Phase::Fetching { deadline, .. } => {
+                turn.check_deadline("the fetch of a snapshot", deadline, PROGRESS_WAIT_MAX);
+                assert!(self.round.is_open(), "the node fetches a snapshot outside a round: {:?}", self.phase);
+            }
+        }
+        self.round.check_invariants();
+        self.attempts.check_invariants(turn);
+        self.owed.check_invariants(turn);
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn is_writing(&self) -> bool {
+        self.is_writing
     }
 }

@@ -90,4 +90,11 @@ impl ReclaimRound {
             ReclaimRound::Stepping { call, .. } | ReclaimRound::Replaced { call } => call,
         }
     }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self) {
+        if let ReclaimRound::Stepping { steps, .. } = *self {
+            assert!(steps <= STEPS_MAX, "a round has exceeded its steps: {self:?}");
+        }
+    }
 }

@@ -56,4 +56,16 @@ impl DelayedKeepAlives {
         self.removals.retain(|_, index| *index > noted);
         self.renewals.retain(|_, index| *index > noted);
     }
+
+    /// The leader has seen the marks up to the entry `noted`, and must have forgotten those entries.
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, noted: LogIndex) {
+        let seen = self.removals.values().chain(self.renewals.values()).find(|index| **index <= noted);
+        assert_eq!(seen, None, "a removal or a renewal stays, although the marks up to entry {noted} are noted");
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn is_empty(&self) -> bool {
+        self.removals.is_empty() && self.renewals.is_empty()
+    }
 }

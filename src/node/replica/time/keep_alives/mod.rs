@@ -84,6 +84,7 @@ pub struct KeepAlives {
     /// A removal of marks could not be proposed yet. The leader tries again in each turn, before the clients' writes.
     /// It is always set in the phase `Inheriting`, and never in the phase `Following`.
     owes_removal: bool,
+    /// It has entries only in the phase `Renewing`, and only after `noted`.
     delayed: DelayedKeepAlives,
 }
 
@@ -274,7 +275,7 @@ impl KeepAlives {
     }
 
     #[cfg(any(test, feature = "mutants"))]
-    pub fn check_invariants(&self) {
+    pub fn check_invariants(&self, turn: &TurnContext) {
         let KeepAlives { term, phase, owes_removal, .. } = *self;
         assert_eq!(phase == RenewalPhase::Following, term.is_none(), "{phase:?} does not fit the led term {term:?}");
         if !matches!(phase, RenewalPhase::Renewing { .. }) {
@@ -286,6 +287,28 @@ impl KeepAlives {
             );
         }
         self.ends.check_invariants();
+        self.delayed.check_invariants(self.noted);
+        let is_renewing = matches!(phase, RenewalPhase::Renewing { .. });
+        assert!(
+            is_renewing || self.delayed.is_empty(),
+            "{:?} has outlasted the renewals, in the phase {phase:?}",
+            self.delayed
+        );
+        if term.is_some_and(|term| turn.cluster.leads_in(term)) {
+            let (applied, applied_ms) = (turn.state.applied(), turn.state.applied_time_ms());
+            assert!(
+                self.noted <= applied && self.noted_ms <= applied_ms,
+                "the marks are noted up to entry {} at {} ms, but entry {applied} at {applied_ms} ms is applied",
+                self.noted,
+                self.noted_ms
+            );
+        }
+    }
+
+    /// A leader is known, and the replica has followed its election.
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_term(&self, cluster: &ClusterState) {
+        assert_eq!(self.term, led_term(cluster), "the ends of the leases belong to another term than this node leads");
     }
 }
 

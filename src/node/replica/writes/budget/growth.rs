@@ -16,6 +16,7 @@ const VERSION_OVERHEAD_BYTES: u64 = 128;
 #[derive(Debug, Default)]
 pub struct Reserved {
     /// Each amount, with the last entry that it belongs to. These entries ascend.
+    /// No amount is zero. A truncation of the log lowers the entries, so they stay within the log.
     amounts: VecDeque<(LogIndex, u64)>,
     /// The sum of `amounts`.
     pub bytes: u64,
@@ -52,6 +53,34 @@ impl Reserved {
         assert_eq!(self.bytes, sum, "the bytes reserved for {purpose} differ from the sum of the reservations");
         let entries = self.amounts.iter().map(|(last, _)| last);
         assert!(entries.is_sorted(), "the reservations for {purpose} do not ascend: {:?}", self.amounts);
+        assert!(
+            self.amounts.iter().all(|(_, bytes)| *bytes > 0),
+            "a reservation for {purpose} is empty: {:?}",
+            self.amounts
+        );
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_in_log(&self, turn: &crate::context::TurnContext, purpose: &str) {
+        if let Some((entry, bytes)) = self.amounts.back() {
+            let last = turn.cluster.raft().view().last;
+            assert!(
+                *entry <= last,
+                "entry {entry} reserves {bytes} bytes for {purpose}, but the log ends with entry {last}"
+            );
+        }
+    }
+
+    /// The reservations of applied entries may stay, because each use releases them first. A node without a leader may have a stale log.
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_idle(&self, turn: &crate::context::TurnContext, purpose: &str) {
+        if let Some((entry, bytes)) = self.amounts.back().filter(|_| turn.cluster.has_leader()) {
+            let commit = turn.cluster.raft().commit_index();
+            assert!(
+                *entry <= commit,
+                "an idle node reserves {bytes} bytes for {purpose} until entry {entry}, after the commit index {commit}"
+            );
+        }
     }
 }
 

@@ -25,6 +25,7 @@ pub struct AssuredLockKeys {
 struct AssuredKey {
     key: Bytes,
     /// This entry or an earlier one puts the key. `None`: the put has not entered the log.
+    /// The entry is not after the end of the log.
     entry: Option<LogIndex>,
 }
 
@@ -61,9 +62,13 @@ impl AssuredLockKeys {
     }
 
     #[cfg(any(test, feature = "mutants"))]
-    pub fn check_invariants(&self) {
+    pub fn check_invariants(&self, turn: &crate::context::TurnContext) {
         let count = self.keys.len();
         assert!(count <= LOCK_KEYS_ASSURED, "{count} keys of locks are admitted beyond the reserve, above the limit");
+        if let Some(entry) = self.keys.iter().filter_map(|assured| assured.entry).max() {
+            let last = turn.cluster.raft().view().last;
+            assert!(entry <= last, "the key of a lock waits for entry {entry}, but the log ends with entry {last}");
+        }
     }
 }
 

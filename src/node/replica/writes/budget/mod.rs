@@ -432,7 +432,7 @@ impl DataBudget {
     }
 
     #[cfg(any(test, feature = "mutants"))]
-    pub fn check_invariants(&self) {
+    pub fn check_invariants(&self, turn: &TurnContext) {
         let fits_quota = match self.check {
             GrowthCheck::Off => true,
             GrowthCheck::DataLimit(_) => !self.has_quota(),
@@ -440,7 +440,15 @@ impl DataBudget {
         };
         assert!(fits_quota, "the check {:?} does not fit the quota {:?}", self.check, self.quota_bytes);
         self.reserved.check_invariants("data");
-        self.lock_keys.check_invariants();
+        self.lock_keys.check_invariants(turn);
+        self.reserved.check_in_log(turn, "data");
+        self.alarm.check_invariants(turn);
+        self.history.check_invariants(turn);
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_idle(&self, turn: &TurnContext) {
+        self.reserved.check_idle(turn, "data");
     }
 }
 

@@ -17,6 +17,7 @@ struct ProposedBatch {
 #[derive(Debug, Default)]
 pub(super) struct CommitTimer {
     newest: ProposedBatch,
+    /// This batch is not after `newest`. A new leader gets a new timer.
     timed: Option<TimedBatch>,
     /// The moving average of the time for a commit, in which a stall has little weight. 0: no batch is committed yet.
     usual_ns: u64,
@@ -70,5 +71,13 @@ impl CommitTimer {
         // Under a limit, quick commits follow each stall. Slow commits in a row show that the disk or the network has become slow.
         let follows_slow = std::mem::replace(&mut self.was_slow, stall >= STALL_MIN);
         (stall >= STALL_MIN && !follows_slow).then_some(stall)
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &crate::context::TurnContext) {
+        if let Some(timed) = &self.timed {
+            assert!(timed.batch.last <= self.newest.last, "{timed:?} is after the newest batch {:?}", self.newest);
+            turn.check_past("the timing of a batch", timed.since);
+        }
     }
 }

@@ -82,6 +82,7 @@ enum PacingState {
 
 #[derive(Clone, Copy, Debug)]
 struct Pacing {
+    /// It is positive, and at most [`INTERVAL_MAX`].
     interval: Duration,
     /// No stall has confirmed the limit yet.
     is_probe: bool,
@@ -204,6 +205,25 @@ impl IntervalController {
     #[cfg(test)]
     pub(super) fn suspend_for_ever(&mut self) {
         self.state = PacingState::Suspended { until: Moment(u64::MAX) };
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &crate::context::TurnContext) {
+        if let PacingState::Pacing(pacing) = self.state {
+            assert!(
+                !pacing.interval.is_zero() && pacing.interval <= INTERVAL_MAX,
+                "the interval is out of range: {pacing:?}"
+            );
+            assert!(
+                pacing.saturated_reviews < SATURATED_REVIEWS_MAX,
+                "the pacing has outlasted its reviews: {pacing:?}"
+            );
+        }
+        if let PacingState::Suspended { until } = self.state {
+            turn.check_deadline("the suspension of the pacing", until, SUSPENSION);
+        }
+        assert!(self.stalls.opening <= self.stalls.total, "the first stall exceeds the total: {:?}", self.stalls);
+        turn.check_past("the last paced batch", self.last_batch_at);
     }
 }
 

@@ -61,4 +61,16 @@ impl BatchPacer {
             self.controller.on_quota_stop(now, throttled);
         }
     }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &crate::context::TurnContext) {
+        self.controller.check_invariants(turn);
+        self.timer.check_invariants(turn);
+    }
+
+    /// Another node leads.
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_following(&self) {
+        assert!(self.timer.is_idle(), "a follower times the commit of a batch: {:?}", self.timer);
+    }
 }

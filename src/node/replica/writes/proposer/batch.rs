@@ -127,6 +127,15 @@ impl WriteBatch<'_> {
             }
             match turn.cluster.propose(turn.now, data, &mut effects.raft) {
                 Ok(proposed) => {
+                    #[cfg(any(test, feature = "mutants"))]
+                    for proposal in in_entry {
+                        debug_assert!(
+                            proposal.term() == proposed.term || !raftkv_base::guard::asserting(),
+                            "{proposal:?} enters the log in term {}",
+                            proposed.term
+                        );
+                        turn.ledger.on_logged(proposal.recipient());
+                    }
                     self.proposer.copies.reserve(proposed.index, in_entry);
                     last = Some(proposed.index);
                     writes.add_entry(turn.now, proposed, rest.by_ref().take(count), reads);

@@ -95,14 +95,29 @@ impl Proposer {
     }
 
     #[cfg(any(test, feature = "mutants"))]
-    pub fn check_invariants(&self, term: Term) {
+    pub fn check_invariants(&self, turn: &TurnContext) {
+        let term = turn.cluster.term();
         let stale = self.queue.iter().map(Proposal::term).find(|accepted_in| *accepted_in != term);
         assert_eq!(stale, None, "a write of another term is still queued in term {term}");
         let is_of_script = |proposal: &&Proposal| matches!(proposal.recipient(), Recipient::Script { .. });
         let late = self.queue.iter().skip_while(is_of_script).find(is_of_script).map(Proposal::recipient);
         assert_eq!(late, None, "the effects of a script are queued behind a plain write");
         assert!(self.waiting_since.is_none() || !self.is_idle(), "an empty queue waits since {:?}", self.waiting_since);
-        self.copies.check_invariants();
+        self.copies.check_invariants(turn);
+        if let Some(since) = self.waiting_since {
+            turn.check_past("the wait of the queued writes", since);
+        }
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn recipients(&self) -> impl Iterator<Item = Recipient> {
+        self.queue.iter().map(Proposal::recipient)
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_idle(&self, turn: &TurnContext) {
+        assert!(self.is_idle(), "an idle node has queued writes: {:?}", self.queue);
+        self.copies.check_idle(turn);
     }
 }
 

@@ -48,7 +48,7 @@ pub struct HistorySpace {
 #[derive(Clone, Copy, Debug)]
 struct PeerHistory {
     received_at: Moment,
-    /// `None`: the report has expired.
+    /// `None`: the report has expired, and `wanted_oldest` is zero.
     capacity: Option<StorageCapacity>,
     /// The largest capacity that the peer's memory has had. The peer could not load more when it returns.
     memory_bytes_max: Option<u64>,
@@ -136,6 +136,19 @@ impl HistorySpace {
             Some(MemberSpace { node, is_limited_by_disk: true, .. }) => format!("make room on the disk of node {node}"),
             Some(MemberSpace { node, .. }) => format!("raise the memory and --data-mib, first of node {node}"),
             None => "raise --data-mib".to_string(),
+        }
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn check_invariants(&self, turn: &TurnContext) {
+        for (id, peer) in &self.peers {
+            turn.check_past("a report of the history", peer.received_at);
+            assert!(peer.cost_percent >= 100, "the history of node {id} costs less than this node's: {peer:?}");
+            let asks_for_trim = peer.wanted_oldest > Revision::ZERO;
+            assert!(
+                peer.capacity.is_some() || !asks_for_trim,
+                "the expired report of node {id} asks for a trim: {peer:?}"
+            );
         }
     }
 }

@@ -1,0 +1,185 @@
+//! Asserts that the dispatcher's counts agree with the connections, and with the requests that have left. Only tests compile this file.
+//!
+//! A released request has exactly one owner: its connection's queue for the scheduler, a read round, or [`SentRequests`].
+
+use std::collections::BTreeMap;
+
+use raftkv_base::guard::asserting;
+use raftkv_interthread::events::{ConnectionId, Origin, ReplyAddress};
+
+use super::waiting::QueuedWork;
+use super::{Dispatcher, HeldReads};
+use crate::PendingRequest;
+use crate::connections::ConnectionTable;
+use crate::connections::connection::ConnectionRole;
+
+/// The requests that have left the dispatcher, and have no reply yet. The loop needs no such list, because each reply brings its
+/// charges back. Only a recount needs the list.
+#[derive(Debug, Default)]
+pub struct SentRequests(BTreeMap<(ReplyAddress, u64), Origin>);
+
+impl SentRequests {
+    pub fn on_request(&mut self, origin: &Origin) {
+        let earlier = self.0.insert((origin.address, origin.sequence), *origin);
+        debug_assert!(earlier.is_none() || !asserting(), "a request leaves twice: {origin:?}");
+    }
+
+    pub fn on_reply(&mut self, origin: &Origin) {
+        let request = self.0.remove(&(origin.address, origin.sequence));
+        debug_assert!(request.is_some() || !asserting(), "a reply belongs to no open request: {origin:?}");
+    }
+
+    pub fn origins(&self) -> impl Iterator<Item = &Origin> + Clone {
+        self.0.values()
+    }
+}
+
+impl Dispatcher {
+    /// Call this between two turns of a loop that is not stopping.
+    pub(crate) fn check_invariants(&self, table: &ConnectionTable, sent: &SentRequests) {
+        assert!(
+            !self.has_stopped && !self.serves_page,
+            "stopped: {}, serves a page: {}",
+            self.has_stopped,
+            self.serves_page
+        );
+        for (id, client) in table.ordered_clients() {
+            client.check_invariants(self.loop_id, id);
+        }
+        self.admission.check_invariants();
+        self.outgoing.check_invariants();
+        self.scheduler.check_invariants(sent.origins().map(|origin| origin.charge));
+        self.waiting.check_invariants(table.ordered_clients().map(|(_, client)| &client.queue), &self.scheduler);
+        let confirmations = sent.origins().filter(|origin| matches!(origin.address, ReplyAddress::Confirmation(_)));
+        self.rounds.check_invariants(confirmations.map(|origin| origin.sequence));
+        self.check_calls(table, sent);
+        self.check_fair_queues(table);
+        self.check_rounds(table);
+        self.check_owners(table, sent);
+        self.check_admitted(table, sent);
+    }
+
+    fn check_calls(&self, table: &ConnectionTable, sent: &SentRequests) {
+        let is_open =
+            |id| table.get(id).is_some_and(|connection| matches!(connection.role, ConnectionRole::Multiplexed(_)));
+        let mut sent_count = 0;
+        for origin in sent.origins() {
+            if let ReplyAddress::Multiplexed(_, handle) = origin.address {
+                assert_eq!(
+                    self.pending_calls.calls(handle).map(<[_]>::len),
+                    Some(origin.requests.into()),
+                    "the calls of {origin:?}"
+                );
+                sent_count += 1;
+            }
+        }
+        self.pending_calls.check_invariants(sent_count, is_open);
+        for id in self.certificate_users.keys() {
+            assert!(is_open(*id), "the closed connection {id:?} keeps the user of its certificate");
+        }
+    }
+
+    fn check_fair_queues(&self, table: &ConnectionTable) {
+        let mut entries = 0;
+        for waiter in self.scheduler.waiters() {
+            if let QueuedWork::Ordered { id, requests } = *waiter {
+                let queued = table.ordered_client(id).map_or(0, |client| client.queue.pending().len());
+                assert!(
+                    (1..=queued).contains(&requests),
+                    "the fair queue has {requests} requests of {id:?}, which has {queued}"
+                );
+                entries += 1;
+            }
+        }
+        let waiting_clients = table.ordered_clients().filter(|(_, client)| !client.queue.is_empty()).count();
+        assert_eq!(entries, waiting_clients, "the ordered connections in the fair queues");
+        // No reply may be left to wake the loop.
+        if let Some(class) = self.scheduler.admissible_class() {
+            assert!(
+                self.awaits_input && !table.is_idle(),
+                "{class:?} wait although their window has capacity; awaits input: {}",
+                self.awaits_input
+            );
+        }
+        let gauge = self.counters.waiting_requests.load(std::sync::atomic::Ordering::Relaxed);
+        assert!(
+            gauge == self.waiting.count() || self.scheduler.needs_tick(),
+            "the gauge stays at {gauge} waiting requests"
+        );
+    }
+
+    /// The batches that wait in read rounds. Their connections may have closed.
+    fn held_batches(&self) -> impl Iterator<Item = (ConnectionId, &[PendingRequest])> {
+        self.rounds.held().filter_map(|held| match held {
+            HeldReads::Ordered(id, batch) => Some((*id, &batch[..])),
+            HeldReads::Multiplexed(_) => None,
+        })
+    }
+
+    fn check_rounds(&self, table: &ConnectionTable) {
+        assert!(self.uses_read_rounds || self.rounds.held().next().is_none(), "a single loop has a read round");
+        let mut batches = 0;
+        for (id, client) in self.held_batches().filter_map(|(id, _)| Some((id, table.ordered_client(id)?))) {
+            assert!(client.batches_in_rounds() > 0, "{id:?} may overtake its batch in a read round");
+            batches += 1;
+        }
+        let counted: usize = table.ordered_clients().map(|(_, client)| client.batches_in_rounds()).sum();
+        assert_eq!(counted, batches, "the batches of open connections in read rounds");
+    }
+
+    /// Asserts that each dispatched slot of an open connection has one request that will bring its reply.
+    fn check_owners(&self, table: &ConnectionTable, sent: &SentRequests) {
+        let queued = table
+            .ordered_clients()
+            .flat_map(|(id, client)| client.queue.pending().map(move |pending| (id, pending.sequence)));
+        let held = self.held_batches().flat_map(|(id, batch)| batch.iter().map(move |pending| (id, pending.sequence)));
+        let left = sent.origins().filter_map(|origin| Some((origin.address.connection()?, origin.sequence)));
+        let mut owned = 0;
+        for (id, sequence) in queued.chain(held).chain(left) {
+            if let Some(client) = table.ordered_client(id) {
+                assert!(
+                    client.pipeline.requests.is_dispatched(sequence),
+                    "no slot of {id:?} waits for its request {sequence}"
+                );
+                owned += 1;
+            }
+        }
+        let dispatched: usize =
+            table.ordered_clients().map(|(_, client)| client.pipeline.requests.dispatched_count()).sum();
+        assert_eq!(dispatched, owned, "the slots that wait for a reply");
+    }
+
+    fn check_admitted(&self, table: &ConnectionTable, sent: &SentRequests) {
+        let admitted = |pending: &PendingRequest| usize::from(pending.admitted);
+        let mut requests = 0;
+        let mut polls = self.pending_calls.polls();
+        for (_, client) in table.ordered_clients() {
+            requests += client.pipeline.requests.undispatched() + client.queue.pending().map(admitted).sum::<usize>();
+            polls += usize::from(client.waiting_poll().is_some());
+        }
+        for held in self.rounds.held() {
+            requests += match held {
+                HeldReads::Ordered(_, batch) => batch.iter().map(admitted).sum(),
+                HeldReads::Multiplexed(_) => 1,
+            };
+        }
+        for origin in sent.origins() {
+            requests += match origin.address {
+                ReplyAddress::Connection(..) => usize::from(origin.admitted),
+                ReplyAddress::Multiplexed(..) => usize::from(origin.requests),
+                ReplyAddress::Confirmation(_) => 0,
+            };
+        }
+        assert_eq!(self.admission.requests(), requests, "the requests in progress");
+        assert_eq!(self.admission.waiting_polls(), polls, "the waiting polls");
+    }
+
+    /// These parts may differ from a fresh dispatcher: the cache of users, the sizes and measurements of the windows, the debts in the
+    /// fair queues, the claim's margin, the number of the next round, and the work that no connection was charged for yet.
+    pub(crate) fn check_idle(&self) {
+        assert_eq!(self.admission.requests(), 0, "the requests of an idle loop");
+        assert!(self.is_drained(), "an idle loop has charges, or {} waiting requests", self.waiting.count());
+        assert!(!self.scheduler.needs_tick(), "the scheduler of an idle loop needs a tick");
+        assert_eq!(self.admission.memory_pressure(), crate::MemoryPressure::Low, "the memory pressure of an idle loop");
+    }
+}
