@@ -18,7 +18,7 @@ pub struct Clock {
 
 impl Clock {
     pub fn new(shown: Time) -> Clock {
-        Clock { world: 0, shown, drift_ppm: 0, jumped: 0 }
+        Clock { shown, ..Clock::default() }
     }
 
     pub fn now(&self, world: Time) -> Moment {

@@ -117,7 +117,11 @@ impl Contents<'_> {
         )?;
         let oldest = store.oldest_revision();
         for revision in [oldest, Revision(oldest.0.midpoint(state.revision.0))] {
-            let past = |key: &Bytes| Some(comparable(key, store.get_at(key, Some(revision)).ok()??.found()));
+            let past = |key: &Bytes| match store.get_at(key, Some(revision)) {
+                // A past value can be a delta on the value that a fault has changed. The node then refuses the read.
+                Err(_) if key == UNREAD => Some(comparable(key, self.model.get(key, revision)?.clone())),
+                found => Some(comparable(key, found.ok()??.found())),
+            };
             self.compare_pairs("past keys", self.model.all_keys().filter_map(past), revision)?;
         }
         Ok(())

@@ -160,7 +160,8 @@ impl World {
     pub fn open_connection_as(&mut self, client: usize, at: usize, certificate: Option<&'static str>) -> u32 {
         let conn = self.conns.all.len() as u32;
         let source = if client == GREEDY_CLIENT { GREEDY_ADDRESS } else { Ipv4Addr::LOCALHOST.into() };
-        let address = SocketAddr::new(self.network.dialing.ip_of(&self.nodes[at].address()), self.port_for(client));
+        let port = if client < FIRST_AGENT + FIRST_ETCD_AGENT { OWN_PORT } else { HTTP_PORT };
+        let address = SocketAddr::new(self.network.dialing.ip_of(&self.nodes[at].address()), port);
         let socket = self.network.client_host(source).connect(address).unwrap();
         let interest = Interest::READABLE | Interest::WRITABLE;
         self.conns.poller.register(socket.descriptor(), Token(conn as usize), interest).unwrap();
@@ -172,10 +173,6 @@ impl World {
         let dialed = Some(self.process_in(at));
         self.conns.all.push(Conn { client, at, caller: Caller::ANONYMOUS, dialed, end: Some(end), closed: None });
         conn
-    }
-
-    fn port_for(&self, client: usize) -> u16 {
-        if client < FIRST_AGENT + FIRST_ETCD_AGENT { OWN_PORT } else { HTTP_PORT }
     }
 
     fn begin_tls(&mut self, at: usize, certificate: Option<&'static str>) -> Option<Box<TlsSession>> {

@@ -3,7 +3,7 @@
 use raftkv_api::Reply;
 use raftkv_interthread::events::{FromNet, LoopId, Outbox, ReplyAddress, ToNet};
 use raftkv_interthread::status::NodeCondition;
-use raftkv_raft::{Body, Message};
+use raftkv_raft::Body;
 use raftkv_workers::event_sink::EventSink;
 
 use super::dialing::LookUp;
@@ -61,7 +61,11 @@ impl World {
         for event in events.iter() {
             match event {
                 ToNet::Reply { origin, reply, .. } => self.observe_reply(at, origin.address, reply),
-                ToNet::Send { message } => self.observe_sent(at, message)?,
+                ToNet::Send { message } => match message.body {
+                    Body::TakeOver { .. } => self.availability.conditions[at].on_hand_over_begun(),
+                    Body::AppendAccepted { matched, .. } => self.check_acknowledgement(at, message.term, matched)?,
+                    _ => {}
+                },
                 ToNet::WatchSignal(_) => self.tally.count(Fault::WatchSignaled),
                 ToNet::SetClusterId { .. } => {
                     let instance = self.observed(at).instance;
@@ -89,15 +93,6 @@ impl World {
             }
             _ => {}
         }
-    }
-
-    fn observe_sent(&mut self, at: usize, message: &Message) -> Verdict {
-        match message.body {
-            Body::TakeOver { .. } => self.availability.conditions[at].on_hand_over_begun(),
-            Body::AppendAccepted { matched, .. } => self.check_acknowledgement(at, message.term, matched)?,
-            _ => {}
-        }
-        Ok(())
     }
 
     /// A false acknowledgement seldom decides a commit, so the check does not wait for that consequence.

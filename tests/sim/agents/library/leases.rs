@@ -17,7 +17,9 @@ pub fn hold_lease(client: &mut Client) -> Result<(), Error> {
 pub fn hold_lock(client: &mut Client) -> Result<(), Error> {
     let ttl = draw_ttl();
     let is_taken = || Error::Refused(raftkv_api::Error::new(ErrorCode::Busy, "another program holds the lock"));
-    let lock = client.try_lock("a", ttl, draw_ms(500, 4000))?.ok_or_else(is_taken)?;
+    // After the faults, the wait must outlast the other holders, even with a distant leader.
+    let lock =
+        client.try_lock("a", ttl, if has_faults() { draw_ms(500, 4000) } else { 2 * ttl })?.ok_or_else(is_taken)?;
     let id = lock.lease().id();
     let until = trusted_until(lock.lease()).unwrap_or(0);
     judge(|world| {
