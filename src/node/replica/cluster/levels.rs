@@ -13,8 +13,8 @@
 //! A new cluster, a restored one and the data of an old release may begin below the floor. Their first leader raises the level before
 //! it logs a command or changes the members. So no feature up to the floor needs a check or a fallback of its own.
 //!
-//! Only a full disk delays that entry: see [`lacks_space_for_raise`]. Reads and snapshots don't wait for it. Neither do a change
-//! of the members, and a command that the old level already has. So the cluster can still free its space, or replace a node.
+//! Only a full disk delays that entry: see [`lacks_space_for_raise`]. Reads and snapshots don't wait for it. Neither does a command
+//! or a change of the members that the old level already has. So the cluster can still free its space, or replace a node.
 //!
 //! A member with a hold agrees to no level above that of an older release: see [`raftkv_api::release`]. No node stores a hold. It
 //! needs no storage, because a member that a leader has not reached blocks each level above the floor anyway.

@@ -37,7 +37,7 @@ use std::time::Duration;
 use raftkv_api::ChangeRefusal::{self, Changing, Lagging, LeaderNotReady, TooManyLearners};
 use raftkv_api::{ErrorCode, MemberChange, QuorumFacts, RefusedChange, Reply, Status};
 use raftkv_base::guard::{Guard, mutant};
-use raftkv_base::limits::{MEMBER_CHANGES_LEVEL, PROFILES_LEVEL};
+use raftkv_base::limits::{LEVEL_FLOOR, MEMBER_CHANGES_LEVEL, PROFILES_LEVEL, REJOIN_LEVEL};
 use raftkv_base::{ClusterId, InstanceId, LogIndex, Member, MemberProfile, Members, Moment, NodeId, Role, Term};
 use raftkv_health::Problem;
 use raftkv_interthread::events::KnownMembers;
@@ -45,7 +45,7 @@ use raftkv_interthread::status::NodeCondition;
 use raftkv_raft::{Fetch, Input, ProposeRefused, Proposed, Recovered};
 
 use crate::cluster::availability::no_space_reply;
-use crate::cluster::levels::reach_level;
+use crate::cluster::levels::{lacks_space_for_raise, reach_level};
 use crate::cluster::{ClusterState, directory};
 use crate::context::TurnContext;
 use crate::control_flow::ReplicaConfig;
@@ -233,8 +233,10 @@ impl MembershipManager {
         mut wanted: Members,
         effects: &mut Effects,
     ) -> Result<Proposed, ProposeRefused> {
-        // On a full disk the floor waits, and a change must not. Only profiles need a new identity file themselves.
-        reach_level(if wanted.profiles.is_empty() { MEMBER_CHANGES_LEVEL } else { PROFILES_LEVEL }, turn, effects)?;
+        // On a full disk the floor waits, and a change that the old level has must not.
+        let needed =
+            if lacks_space_for_raise(turn) { level_of(turn.cluster.raft().members(), &wanted) } else { LEVEL_FLOOR };
+        reach_level(needed, turn, effects)?;
         note_moves(&turn.cluster.raft().view().members, turn.cluster.raft().members_index(), &mut wanted);
         if self.retires_ids {
             retire_removed(&turn.cluster.raft().view().members, &mut wanted);
@@ -361,6 +363,18 @@ pub fn on_removed(turn: &mut TurnContext, at: LogIndex, replaced_by: Option<Inst
     turn.cluster.directory_mut().replaced_by = replaced_by;
     if at >= turn.cluster.raft().members_index() && replaced_by.is_none() {
         turn.state.shared().status.conditions.publish(NodeCondition::RemovalConfirmed, true);
+    }
+}
+
+/// The lowest feature level whose log can have the change from `present` to `wanted`.
+fn level_of(present: &Members, wanted: &Members) -> u32 {
+    let joint = Members { outgoing: present.voters.clone(), ..wanted.clone() };
+    if joint.voters.iter().any(|voter| joint.is_rejoining(voter.id)) {
+        REJOIN_LEVEL
+    } else if wanted.profiles.is_empty() {
+        MEMBER_CHANGES_LEVEL
+    } else {
+        PROFILES_LEVEL
     }
 }
 

@@ -10,6 +10,7 @@ use raftkv_health::ProblemKind;
 use raftkv_interthread::events::{FromNet, ToNet};
 use raftkv_raft::{Body, LogTail, Message, Recovered, StateDigest};
 
+use super::DiskEvent;
 use crate::limits::REJOIN_SILENCE_MIN;
 use crate::testing::{Rig, config, entry, instance, link_up_with, members, node, noop};
 use crate::{Effects, Replica, ReplicaConfig};
@@ -132,6 +133,18 @@ fn with_lost_directory() -> Members {
     let mut lost = members();
     lost.voters[0].instance = Some(InstanceId(101));
     lost
+}
+
+#[test]
+fn a_rejoin_waits_for_its_level_while_a_full_disk_delays_the_floor() {
+    let mut rig = Rig::start(0);
+    rig.append(2, 1, (1, 1), vec![entry(2, 1, EntryKind::Level, (REJOIN_LEVEL - 1).to_be_bytes().to_vec().into())], 2);
+    rig.win([(2, false), (3, false)]);
+    rig.on_disk(DiskEvent::Space(Space::Low));
+    (2..=5).for_each(|peer| drop(rig.on_net(link_up_with(peer, PEER_PROTOCOL_LEVEL, 0))));
+    assert_eq!(run(&mut rig, 2 * REJOIN_SILENCE_MIN, REJOINING), []);
+    rig.on_disk(DiskEvent::Space(Space::Plenty));
+    assert!(run(&mut rig, SECOND, REJOINING)[0].is_rejoining(node(5)));
 }
 
 /// Node 1 has started with an empty log, and has applied entries 1 to 4 of leader 2.
