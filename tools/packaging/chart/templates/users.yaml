@@ -9,8 +9,9 @@ data:
 {{- end }}
 {{- if or .Values.auth.rootPassword .Values.auth.rootPasswordSecret }}
 ---
-# Adds the monitor's user, and checks root's logins. It also adds root and turns authentication on, because members with an older
-# image don't. The image has no shell, so each command has a container. Each command can run twice.
+# Adds the monitor's user, and checks root's logins. If an upgrade without --wait adds the password, this Job meets members that
+# still run without it. So it also adds root, and turns authentication on.
+# The image has no shell, so each command has a container. Each command can run twice.
 apiVersion: batch/v1
 kind: Job
 metadata:
