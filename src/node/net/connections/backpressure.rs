@@ -360,7 +360,10 @@ impl ConnectionTable {
     #[inline]
     pub fn needs_memory_check(&self) -> bool {
         let backpressure = &self.backpressure;
-        backpressure.sweep_at.is_some() || backpressure.ledger.is_in_use() || backpressure.has_waiting_clients()
+        backpressure.sweep_at.is_some()
+            || backpressure.ledger.is_in_use()
+            || backpressure.has_waiting_clients()
+            || backpressure.published.request_bytes + backpressure.published.reply_bytes > 0
     }
 
     /// Returns whether it has swept. The first sweep of a shortage comes at once, because sockets fill within milliseconds.
@@ -391,9 +394,14 @@ impl ConnectionTable {
         let limit = SocketLimit::fair(backpressure.ledger.shares, self.counts.clients());
         backpressure.socket_limit = limit.filter(|_| backpressure.limited_sweeps > 0);
         let (mut socket_bytes, mut largest_upload_bytes) = (0, 0);
+        let mut ended_waits = Vec::new();
         for id in self.slots.ids() {
             if let Some(connection) = self.slots.get_mut(id).filter(|connection| !connection.is_peer()) {
+                let has_awaited_turn = connection.memory.awaits_turn;
                 backpressure.sweep_client(id, connection);
+                if has_awaited_turn && !connection.memory.awaits_turn {
+                    ended_waits.push(id);
+                }
                 socket_bytes += connection.memory.kernel.bytes();
                 if connection.memory.upload.is_some() {
                     largest_upload_bytes =
@@ -409,6 +417,8 @@ impl ConnectionTable {
         if backpressure.has_waiting_readers() || backpressure.ledger.owes_memory() {
             backpressure.ledger.pool.count_wait();
         }
+        // A waiting client has no deadlines. The step after a write starts them again.
+        ended_waits.into_iter().for_each(|id| self.schedule_write(id));
         true
     }
 

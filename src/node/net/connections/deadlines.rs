@@ -101,12 +101,8 @@ impl ConnectionTable {
     /// old entries stay in the heap, as for any extended deadline.
     #[cold]
     pub(super) fn postpone_deadlines(&mut self, pause: Duration) {
-        // The heap may have several entries for one connection. Skip the outdated entries, so that each connection's
-        // deadlines are extended only once.
-        for Reverse((by, id)) in &self.deadlines {
-            if let Some(connection) =
-                self.slots.get_mut(*id).filter(|connection| connection.scheduled_check == Some(*by))
-            {
+        for id in self.slots.ids() {
+            if let Some(connection) = self.slots.get_mut(id) {
                 connection.postpone_deadlines(pause);
             }
         }
@@ -253,6 +249,9 @@ impl OpenConnection {
         }
         let output = &self.output_deadline;
         assert!(output.due.is_none() || self.has_output(), "{id:?} has no output, but {output:?}");
+        let is_watching = self.as_ordered().is_some_and(|client| client.pipeline.protocol.is_watching());
+        let may_stay_unread = is_watching || self.memory.awaits_turn || mutant(Guard::SlowReaderClosed);
+        assert!(output.due.is_some() || !self.has_output() || may_stay_unread, "{id:?} need never read: {self:?}");
         assert!(
             output.due.is_none_or(|(target, _)| output.written < target),
             "{id:?} keeps the deadline of written output: {output:?}"

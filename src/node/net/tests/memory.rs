@@ -102,3 +102,15 @@ fn a_new_reader_does_not_wait_until_all_stalled_readers_before_it_are_closed() {
     let closed = node.counters.closed(CloseReason::BufferBudgetFull);
     assert!(closed < STALLED / 3, "{closed} readers were closed first");
 }
+
+#[test]
+fn the_published_requests_return_to_zero_after_an_upload_that_needs_no_sweep() {
+    let config = config(1, listener(), &[], NetLimits::default());
+    let shared = Arc::clone(&config.shared);
+    let node = Node::start(config).with_replies();
+    let mut client = node.connect();
+    client.write(format!("PUT a {}", "v".repeat(40_000)));
+    wait::repeat_until("the upload is published", DEADLINE, || shared.memory.request_bytes.get() > 0);
+    drop(client);
+    wait::repeat_until("the upload is gone", DEADLINE, || shared.memory.request_bytes.get() == 0);
+}
