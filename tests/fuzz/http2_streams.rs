@@ -550,6 +550,16 @@ fn a_connection_without_memory_gets_only_probes_and_figures() {
 }
 
 #[test]
+fn a_range_without_memory_ends_if_the_leader_is_lost_before_its_message() {
+    let mut peer = Peer::new();
+    peer.0.state.lacks_memory = true;
+    peer.send(&open(1, RANGE, &[("hasleader", "true")]));
+    peer.0.lose_leader();
+    peer.wait(1);
+    assert_eq!([peer.status(1), peer.header(1, "grpc-message")], ["14", "etcdserver: no leader"]);
+}
+
+#[test]
 fn an_upload_is_not_stalled_while_its_connection_sends_another_one() {
     let mut peer = Peer::new();
     for stream in [1, 3] {

@@ -18,6 +18,7 @@ use raftkv::wire;
 use raftkv_api::ReplyResult;
 use raftkv_interthread::events::LoopId;
 use raftkv_interthread::memory_shares::MemoryShares;
+use raftkv_interthread::status::NodeCondition;
 use raftkv_net::{CallTag, Outgoing, PortMemory, Recipients, RequestContext};
 
 /// Connections that still work after this many turns without input are in an endless loop.
@@ -97,6 +98,11 @@ impl PurePort {
         let shares = MemoryShares::from_memory(Some(256 << 20));
         self.site.shared.memory.set_limit(256 << 20, 256 << 20);
         self.state.memory = PortMemory::unused(shares.port_buffers_bytes());
+    }
+
+    pub fn lose_leader(&mut self) {
+        self.shared.status.publish_leaderless(Some(self.state.now + Duration::from_nanos(1)));
+        self.shared.status.conditions.publish(NodeCondition::LeaderLost, true);
     }
 
     /// Returns the index of the new connection.

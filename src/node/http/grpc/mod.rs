@@ -89,6 +89,11 @@ impl GrpcStream {
         self.call.method().name() == "Range"
     }
 
+    /// A sweep may end the call before its message.
+    fn awaits_range_message(&self) -> bool {
+        self.is_range() && self.inbound.awaits_first_bytes() && !self.call.has_ended()
+    }
+
     pub fn has_output_stream(&self) -> bool {
         self.shape.has_output_stream()
     }
@@ -142,7 +147,7 @@ impl GrpcStream {
     pub fn run(&mut self, run: &mut StreamRun<'_, '_>) {
         if let CallPhase::New = self.phase {
             // Only its message tells etcdctl's health check from other reads.
-            if run.node.context.port.lacks_memory && self.is_range() && self.inbound.awaits_first_bytes() {
+            if run.node.context.port.lacks_memory && self.awaits_range_message() {
                 return;
             }
             self.phase = CallPhase::Running;
@@ -254,8 +259,7 @@ impl GrpcStream {
 impl GrpcStream {
     /// Whether the stream has work that no further event would start.
     pub fn needs_run(&self) -> bool {
-        let awaits_message = self.is_range() && self.inbound.awaits_first_bytes();
-        self.inbound.needs_run() || (matches!(self.phase, CallPhase::New) && !awaits_message)
+        self.inbound.needs_run() || (matches!(self.phase, CallPhase::New) && !self.awaits_range_message())
     }
 
     pub fn check_invariants(&self) {
