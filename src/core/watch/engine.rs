@@ -491,3 +491,15 @@ impl Drop for WatchEngine {
         self.shared.watch_index.lock().remove_engine(self.id);
     }
 }
+
+#[cfg(any(test, feature = "mutants"))]
+impl WatchEngine {
+    /// Panics if an invariant is violated. It holds between any two calls of the owner.
+    pub fn check_invariants(&self) {
+        self.polls.check_invariants();
+        let singles = self.polls.iter().filter(|(_, poll)| matches!(poll.kind, PollKind::Single { .. }));
+        self.singles.check_invariants(singles.count());
+        let has_state = !self.polls.is_empty() || !self.singles.is_empty() || self.needs_state();
+        assert!(self.is_active || !has_state, "the owner will not serve {:?}", self.polls);
+    }
+}

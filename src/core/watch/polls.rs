@@ -262,3 +262,41 @@ impl Polls {
         self.due.push(id);
     }
 }
+
+#[cfg(any(test, feature = "mutants"))]
+impl Polls {
+    pub fn iter(&self) -> impl Iterator<Item = (PollId, &Poll)> {
+        (0..).zip(&self.slots).filter_map(|(id, slot)| Some((id, slot.as_ref()?)))
+    }
+
+    /// Asserts that the lists have exactly the polls whose state demands it.
+    pub fn check_invariants(&self) {
+        let [mut open, mut due, mut parked, mut waiting, mut postponed] = [0; 5];
+        for (id, poll) in self.iter() {
+            open += 1;
+            if let Some(until) = poll.until {
+                assert_eq!(self.waiting.get(&poll.origin.address), Some(&id), "the waiting poll of {poll:?}");
+                assert!(self.deadlines.contains(&(until, id)), "no deadline will end {poll:?}");
+                waiting += 1;
+            }
+            match poll.parking {
+                Parking::NeverParked | Parking::Woken => due += 1,
+                Parking::Parked => {
+                    assert!(self.parked.contains(&(poll.set, id)), "no signal will wake {poll:?}");
+                    parked += 1;
+                    due += usize::from(!poll.may_wait());
+                }
+                Parking::Postponed(number) => {
+                    assert_eq!(self.postponed.get(&number), Some(&id), "the place in line of {poll:?}");
+                    postponed += 1;
+                }
+            }
+        }
+        assert_eq!(open + self.free_slots.len(), self.slots.len(), "the slots of the polls");
+        assert_eq!(
+            [self.due.len(), self.parked.len(), self.waiting.len(), self.deadlines.len(), self.postponed.len()],
+            [due, parked, waiting, waiting, postponed],
+            "the polls that are due, are parked, wait, have a deadline, and are postponed"
+        );
+    }
+}

@@ -102,3 +102,17 @@ impl SingleWatches {
         self.sets[&id].polls
     }
 }
+
+#[cfg(any(test, feature = "mutants"))]
+impl SingleWatches {
+    /// The engine has `polls` open polls of single watches.
+    pub fn check_invariants(&self, polls: usize) {
+        assert_eq!(self.ids.len(), self.sets.len(), "the ranges and the sets of single watches");
+        assert_eq!(self.sets.values().map(|set| set.polls).sum::<usize>(), polls, "the polls of single watches");
+        for set in self.sets.values() {
+            assert!(set.polls > 0 || set.is_listed_as_idle, "nothing will drop {set:?}");
+        }
+        let listed = self.sets.values().filter(|set| set.is_listed_as_idle).count();
+        assert_eq!(self.idle.len(), listed, "the idle sets");
+    }
+}

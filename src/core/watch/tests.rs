@@ -103,6 +103,7 @@ impl Rig {
         self.shared.watch_index.lock().take_signaled().for_each(|_| self.engine.on_signal());
         let mut answers = Vec::new();
         self.engine.serve(self.now, budget, &mut answers, &mut |event| self.to_consensus.push(event));
+        self.engine.check_invariants();
         answers
     }
 

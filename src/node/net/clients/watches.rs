@@ -132,6 +132,8 @@ impl Clients {
 impl LoopWatches {
     /// The loop takes its next turn at `wakes_at`, unless an event comes earlier.
     pub fn check_invariants(&self, wakes_at: Option<Instant>) {
+        #[cfg(feature = "mutants")]
+        self.engine.check_invariants();
         assert!(self.replies.is_empty(), "{} pages were not written in their turn", self.replies.len());
         if let Some(due) = self.deadline() {
             assert!(
