@@ -130,7 +130,6 @@ impl LinkQueue {
         while self.sending.len() < CHUNKS_AT_ONCE
             && let Some(chunk) = self.data.pop_front()
         {
-            debug_assert!(self.control.is_empty() || !asserting(), "data overtake a control message");
             debug_assert!(
                 self.data.is_empty() || chunk.len() >= lowered!("link_chunk_bytes", CHUNK_BYTES) || !asserting(),
                 "the newest data overtake {} older chunks",

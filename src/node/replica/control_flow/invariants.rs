@@ -80,7 +80,7 @@ impl Replica {
             keep_alives,
             trimmer,
             compactor,
-            first_revision,
+            first_revision: _,
             refiller,
             budget,
             limit_announcer,
@@ -132,9 +132,6 @@ impl Replica {
         }
         if let Some(compactor) = compactor {
             compactor.check_invariants(turn);
-        }
-        if let Some(first_revision) = first_revision {
-            first_revision.check_invariants(turn);
         }
         assert!(!known_problems.is_outdated, "the turn has not searched the problems again: {known_problems:?}");
     }

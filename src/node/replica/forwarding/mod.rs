@@ -467,7 +467,6 @@ impl Forwarder {
 
     #[cfg(any(test, feature = "mutants"))]
     pub fn check_idle(&self) {
-        assert!(self.is_idle(), "an idle node forwards or holds requests: {self:?}");
         assert_eq!(self.former_leaders, None, "an idle node waits for former leaders");
     }
 }

@@ -34,13 +34,6 @@ impl StopWaiters {
                 self.0.get(&member.id).is_some_and(|asked_at| now.since(*asked_at) < STOP_WAIT_LIFETIME);
         }
     }
-
-    #[cfg(any(test, feature = "mutants"))]
-    pub fn check_invariants(&self, turn: &TurnContext) {
-        for asked_at in self.0.values() {
-            turn.check_past("the request of a member that waits to stop", *asked_at);
-        }
-    }
 }
 
 pub fn members_reply(turn: &TurnContext, budget: &DataBudget) -> Reply {

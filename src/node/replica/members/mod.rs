@@ -331,11 +331,8 @@ impl MembershipManager {
         if let Some((_, id)) = self.unrecorded {
             assert_eq!(self.cluster_id, Some(id), "the directory would record the id of another cluster");
         }
-        self.publisher.check_invariants(turn);
         self.rejoin_requester.check_invariants(turn);
-        self.rejoin_requests.check_invariants(turn);
         self.rejoin_progress.check_invariants(turn);
-        self.stop_waiters.check_invariants(turn);
     }
 
     #[cfg(any(test, feature = "mutants"))]

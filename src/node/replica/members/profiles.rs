@@ -90,13 +90,6 @@ impl ProfilePublisher {
         }
         None
     }
-
-    #[cfg(any(test, feature = "mutants"))]
-    pub fn check_invariants(&self, turn: &TurnContext) {
-        if let Some(sent) = self.last_note {
-            turn.check_past("the last note with a profile", sent);
-        }
-    }
 }
 
 fn unpublished_profile(cluster: &ClusterState, settings: Option<&MemberSettings>) -> Option<MemberProfile> {

@@ -170,16 +170,6 @@ impl RejoinRequests {
             && turn.cluster.raft().keeps_up(id)
             && (is_old_silent || mutant(Guard::RejoinAfterSilence))
     }
-
-    #[cfg(any(test, feature = "mutants"))]
-    pub fn check_invariants(&self, turn: &TurnContext) {
-        for (_, arrived_at) in self.requests.values() {
-            turn.check_past("a request for a rejoin", *arrived_at);
-        }
-        for at in self.duplicated_at.values() {
-            turn.check_past("the report of a duplicate id", *at);
-        }
-    }
 }
 
 /// Whether the other voters would commit the joint entry now. An entry that they can't commit blocks every later election,

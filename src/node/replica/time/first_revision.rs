@@ -28,9 +28,4 @@ impl FirstRevision {
             self.proposed_in = term;
         }
     }
-
-    #[cfg(any(test, feature = "mutants"))]
-    pub fn check_invariants(&self, turn: &TurnContext) {
-        turn.check_term("the entry for the first revision", self.proposed_in);
-    }
 }

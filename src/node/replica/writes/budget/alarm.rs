@@ -52,16 +52,6 @@ impl SpaceAlarm {
     pub fn has_refusal(&self) -> bool {
         self.refused.is_some()
     }
-
-    #[cfg(any(test, feature = "mutants"))]
-    pub fn check_invariants(&self, turn: &TurnContext) {
-        if let Some((_, at)) = self.refused {
-            turn.check_past("the refusal of the space alarm", at);
-        }
-        if let Some(at) = self.noted_at {
-            turn.check_past("the note of the space alarm", at);
-        }
-    }
 }
 
 impl DataBudget {

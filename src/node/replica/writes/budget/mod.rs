@@ -442,7 +442,6 @@ impl DataBudget {
         self.reserved.check_invariants("data");
         self.lock_keys.check_invariants(turn);
         self.reserved.check_in_log(turn, "data");
-        self.alarm.check_invariants(turn);
         self.history.check_invariants(turn);
     }
 

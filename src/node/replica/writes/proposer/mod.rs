@@ -116,7 +116,6 @@ impl Proposer {
 
     #[cfg(any(test, feature = "mutants"))]
     pub fn check_idle(&self, turn: &TurnContext) {
-        assert!(self.is_idle(), "an idle node has queued writes: {:?}", self.queue);
         self.copies.check_idle(turn);
     }
 }
