@@ -144,3 +144,15 @@ impl ConnectionUser {
         self.has_changed = true;
     }
 }
+
+#[cfg(any(test, feature = "mutants"))]
+impl ConnectionUser {
+    /// A stale identity would keep the rights of a former login or certificate.
+    pub fn check_invariants(&self) {
+        if self.has_login {
+            assert!(!self.caller().is_anonymous(), "an anonymous connection counts as logged in: {self:?}");
+        } else {
+            assert_eq!(self.state.identity, self.user_without_login(), "the user of a connection without a login");
+        }
+    }
+}

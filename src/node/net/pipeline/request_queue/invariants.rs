@@ -150,6 +150,7 @@ impl RequestQueue {
         for (index, slot) in self.slots.iter().enumerate() {
             self.check_slot(index, slot);
         }
+        self.user.check_invariants();
         self.check_counts();
         self.check_bytes();
         self.check_deferred_read();
