@@ -110,7 +110,7 @@ pub const WRITE_DELAY_MAX: Time = 100 * MILLI;
 pub const JOB_PAUSE_MAX: Time = 8 * SECOND;
 /// The jobs of a healed cluster end within this time. A node waits for 20 s if the sender of its snapshot is gone.
 pub const JOBS_END_MAX: Time = 40 * SECOND;
-/// So long after two timeouts of its last request, a node keeps nothing for a client that has left.
+/// A node keeps nothing for a closed client after two request timeouts plus this time.
 pub const IDLE_AFTER: Time = 2500 * MILLI;
 
 /// A write takes four trips and a sync. It may first wait for the window, and for the batches before it.

@@ -46,7 +46,7 @@ pub struct HttpConnection {
     input: BytesMut,
     has_input_ended: bool,
     state: HttpState,
-    /// It has an open request exactly in the state `Answering`.
+    /// The exchange has an open request if and only if `state` is `Answering`.
     exchange: HttpExchange,
     /// The unpaused time at which the connection takes its next step, unless an event comes first.
     until: Moment,

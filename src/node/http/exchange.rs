@@ -61,10 +61,10 @@ pub struct HttpExchange {
     /// The request is a watch. It counts as long-lived as soon as it arrives, so that a burst of watches can't exceed
     /// their limit.
     has_watch: bool,
-    /// The memory that is reserved for the answer to the write in progress. It is a part of the port's sum, and is 0 unless the
-    /// state is asking or answered.
+    /// The memory that is reserved for the answer to the write in progress. The port's sum includes these bytes. They are 0
+    /// unless the state is `Asking` or `Answered`.
     reserved_reply_bytes: usize,
-    /// A copy of the read in progress, in case its answer finds no memory. Only the states asking and answered have one.
+    /// A copy of the read in progress, in case its answer finds no memory. Only the states `Asking` and `Answered` keep a copy.
     read: Option<Request>,
     /// The size of the dropped answer to the read in progress. It counts against the budget, so that not all deferred reads
     /// start at once.
@@ -401,7 +401,7 @@ impl HttpExchange {
 
 #[cfg(feature = "mutants")]
 impl HttpExchange {
-    /// Whether the next step waits for no event.
+    /// Whether the exchange can take its next step without a further event.
     pub fn can_step(&self) -> bool {
         matches!(self.state, ExchangeState::Performing(_) | ExchangeState::Answered(..))
     }

@@ -22,7 +22,7 @@ use super::{gateway, token};
 pub struct HttpUser {
     user: RequestUser,
     login: LoginState,
-    /// The open request is that of [`HttpUser::after_prefixes`]. Only a certificate without a user waits for it.
+    /// The open request is that of [`HttpUser::after_prefixes`]. Only a client whose certificate names no user waits for that request.
     awaits_home: bool,
 }
 

@@ -153,7 +153,7 @@ pub fn serve(settings: HttpSettings, node: &mut Node) -> Result<(), NodeError> {
 
 #[cfg(feature = "mutants")]
 impl Site {
-    /// Panics if a closed connection has left its part in a shared sum. No loop of the port may have a client.
+    /// Panics if a closed connection has left its part in a shared sum. Call this only while no loop of the port has a client.
     pub(crate) fn check_idle(&self) {
         let reply_bytes = self.reserved_reply_bytes.load(std::sync::atomic::Ordering::Relaxed);
         assert_eq!(reply_bytes, 0, "an idle port reserves memory for answers");

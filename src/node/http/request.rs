@@ -281,7 +281,7 @@ fn take_chunks(input: &mut BytesMut, body: &mut BytesMut) -> Result<bool, HttpEr
 
 #[cfg(feature = "mutants")]
 impl RequestParser {
-    /// Holds until the first error.
+    /// Call this only before the parser has returned an error.
     pub(crate) fn check_invariants(&self, input: &[u8]) {
         let scanned = self.scanned;
         let seeks_empty_line = matches!(self.begun, None | Some((_, BodyLength::Trailers)));

@@ -62,7 +62,7 @@ impl<T> Slot<T> {
 pub struct Slots<Id, T> {
     id: PhantomData<Id>,
     slots: Vec<Slot<T>>,
-    /// Names each slot without a value once.
+    /// The indexes of the empty slots. Each index appears once.
     free: Vec<u32>,
 }
 

@@ -8,7 +8,7 @@ use crate::context::TurnContext;
 use crate::effects::Recipient;
 
 impl TurnContext {
-    /// Asserts that each tick checks the deadline, and that the wait takes `wait_max` at most.
+    /// Asserts that `deadline` is after the last tick, which ends each wait that is due, and at most `wait_max` from now.
     #[track_caller]
     pub fn check_deadline(&self, subject: &str, deadline: Moment, wait_max: Duration) {
         let ticked_at = self.ledger.ticked_at();
@@ -19,7 +19,7 @@ impl TurnContext {
         self.check_within(subject, deadline, wait_max);
     }
 
-    /// Asserts that the wait until `end` takes `wait_max` at most. That time may have passed.
+    /// Asserts that `end` is at most `wait_max` from now. Unlike a deadline, `end` may lie before the last tick.
     #[track_caller]
     pub fn check_within(&self, subject: &str, end: Moment, wait_max: Duration) {
         assert!(
@@ -50,7 +50,7 @@ impl TurnContext {
     }
 }
 
-/// The number of `recipients` that stand for requests, and not for runs of scripts.
+/// The number of `recipients` that are clients or peers. A script's write does not count, because `Scripts` owns that request.
 pub fn count_requests(recipients: impl Iterator<Item = Recipient>) -> usize {
     recipients.filter(|recipient| !matches!(recipient, Recipient::Script { .. })).count()
 }

@@ -47,7 +47,7 @@ const TIGHT_HOLES_PERCENT: u64 = 3;
 
 #[derive(Debug, Default)]
 pub struct Defragmenter {
-    /// It is `Watching` until `explained_bytes` is known.
+    /// The stage is `Watching` until `explained_bytes` is known.
     stage: DefragmenterStage,
     /// `None`: the node has not seen its memory yet.
     explained_bytes: Option<u64>,

@@ -36,7 +36,7 @@ enum ConnectionKey {
     },
 }
 
-/// The connection of a request, and its position there. `None`: the recipient is a run of a script, and no request.
+/// The connection of a request, and the request's position on that connection. Returns `None` for the write of a script.
 fn position_of(recipient: Recipient) -> Option<(ConnectionKey, u64)> {
     match recipient {
         Recipient::Client(origin, _) => Some((ConnectionKey::Own(origin.address), origin.sequence)),
@@ -81,7 +81,7 @@ struct OpenRequest {
     earlier_confirmation: ReadId,
     /// The confirmations that this node has begun for the request.
     confirmations: Vec<ReadId>,
-    /// The lowest index that one of them has named.
+    /// The lowest read index of those `confirmations` that have succeeded.
     confirmed_index: Option<LogIndex>,
     /// The commit index at the arrival, if the request has proven the lead itself.
     proven_index: Option<LogIndex>,
@@ -91,7 +91,7 @@ struct OpenRequest {
 
 #[derive(Debug, Default)]
 struct Connection {
-    /// By position. It is never empty.
+    /// The requests without a reply, by position. The ledger removes a connection that has no such request.
     requests: BTreeMap<u64, OpenRequest>,
     /// The position and the arrival of the last write that has entered the log.
     last_logged: (u64, u64),
@@ -262,7 +262,7 @@ impl RequestLedger {
         }
     }
 
-    /// A read is served from the state after the entry `applied`. It may have proven the lead itself.
+    /// Asserts that the state after the entry `applied` is new enough for the read. A read that has proven the lead needs no confirmation.
     pub fn check_read(&self, recipient: Recipient, applied: LogIndex) {
         let proven_index = self.request(recipient).and_then(|request| request.proven_index);
         if proven_index.is_none_or(|index| index > applied) {
@@ -270,7 +270,7 @@ impl RequestLedger {
         }
     }
 
-    /// A request that needs a confirmation of its own is served while the entry `applied` is the last applied one.
+    /// Asserts that the request has a confirmation of its own, whose read index is at most `applied`.
     pub fn check_confirmed(&self, recipient: Recipient, applied: LogIndex) {
         let request = self.request(recipient);
         let index = request.and_then(|request| request.confirmed_index);

@@ -92,7 +92,7 @@ pub trait EventHandler {
 
     fn on_node_started(&mut self, _world: &mut World, _at: usize) {}
 
-    /// A fault is about to strike, so a pipeline would meet it.
+    /// A storm is about to cause a fault. An agent can send a pipeline now, so that the fault hits its open requests.
     fn on_gust(&mut self, _world: &mut World) -> Verdict {
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! The writes of one connection take effect in the order in which they were sent, even if they get no answer.
 //!
-//! The log names no connection, so a write is known by its *tag*: the last value that it puts. Most tags are unique. Among several
-//! copies of one tag, at least one must not have been overtaken.
+//! The log names no connection, so a write is known by its *tag*: the last value that it puts. Most tags are unique. If several
+//! writes share a tag, the check passes if one of them is in order.
 
 use raftkv_api::Command;
 use raftkv_interthread::events::ReplyAddress;

@@ -40,7 +40,7 @@ impl Burst {
 
 #[derive(Default)]
 pub struct GreedyClient {
-    /// It waits without a time limit, so a lost request keeps its connection open.
+    /// The client waits without a time limit, so a lost request keeps its connection open.
     pub connections: BTreeMap<u32, GreedyConnection>,
     last_number: u64,
     /// Idle connections stay open until the last burst has ended.
@@ -91,7 +91,7 @@ impl World {
         }
     }
 
-    /// The store refuses the first two changes, except at the first time.
+    /// Adds a random rule to the role of the user. The first call also creates both; later, the store refuses those two changes.
     pub fn change_rights_of_greedy_user(&mut self, at: usize) {
         let (role, range) = (GREEDY_USER.to_string(), KeyRange::prefix(KEY));
         let user = NewUser { name: GREEDY_USER.into(), roles: vec![role.clone()], ..NewUser::default() };

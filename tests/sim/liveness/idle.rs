@@ -1,4 +1,4 @@
-//! A node whose clients have all left returns to the state of a fresh one. Its own assertions judge that.
+//! A node whose clients have all left keeps no state for them. The `check_idle` methods of the product assert that.
 
 use crate::bounds::IDLE_AFTER;
 use crate::prelude::*;

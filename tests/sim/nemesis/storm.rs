@@ -5,7 +5,7 @@
 use crate::client::greedy::Burst;
 use crate::prelude::*;
 
-/// With few connections, the pipelines before and after a fault share one.
+/// With few connections, the pipelines before and after a fault often share a connection.
 const CONNECTIONS: usize = 3;
 
 pub enum StormEvent {
@@ -38,7 +38,7 @@ impl World {
         Ok(())
     }
 
-    /// The fault follows before a write can have its answer.
+    /// Makes all clients send at once, and schedules a fault within the time that a write takes.
     fn send_gust(&mut self) -> Verdict {
         for at in self.reachable() {
             self.begin_burst(Burst { at, pipelines: 2, interval: MILLI, connections: CONNECTIONS });

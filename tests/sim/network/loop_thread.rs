@@ -63,7 +63,7 @@ pub struct Context {
     accepted_users: BTreeMap<RawFd, &'static str>,
     /// The working links that this turn has closed. A new list of members may need them again.
     dropped_links: Vec<(NodeId, String)>,
-    /// All clients have left long ago.
+    /// All clients have left, and their timeouts have passed. Each turn then ends with `Net::check_idle`.
     pub is_idle: bool,
     pub outputs: Vec<FromLoop>,
     pub blocked: Blocked,

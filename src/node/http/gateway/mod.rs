@@ -321,7 +321,7 @@ impl GatewayCall {
 
 #[cfg(feature = "mutants")]
 impl GatewayCall {
-    /// Holds after each step that has not completed the response.
+    /// Call this only while the response is incomplete.
     pub fn check_invariants(&self) {
         let method = self.call.method().name();
         self.writer.check_invariants();

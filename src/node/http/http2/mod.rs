@@ -82,9 +82,9 @@ pub struct Http2Connection {
     /// The streams that run again after the next pause. They wait for a leader, for memory, or for the end of the
     /// backpressure.
     pausing: Vec<StreamId>,
-    /// It is set exactly while `pausing` has entries.
+    /// The end of the pause. It is `Some` if and only if `pausing` has entries.
     pauses_until: Option<Moment>,
-    /// Each step sets it while a stream is open, or while the connection may have to return a part of a shared sum.
+    /// The next sweep. Each step schedules a sweep while a stream is open, or while a reservation or a wide window may have to end.
     sweep_at: Option<Moment>,
     /// The last step with input or with an open stream.
     active_at: Moment,

@@ -38,7 +38,7 @@ const SHORT_BODY_BYTES: usize = 8 * 1024;
 pub struct PlainStream {
     phase: PlainPhase,
     class: TrafficClass,
-    /// It has an open request exactly in the phase `Answering`.
+    /// The exchange has an open request if and only if `phase` is `Answering`.
     exchange: HttpExchange,
     output: PlainOutput,
     /// False for a request with the method HEAD.

@@ -75,7 +75,6 @@ impl Round {
 
 #[cfg(feature = "mutants")]
 impl Round {
-    /// `quantum_of` finds the quantum in a stream.
     pub fn check_invariants<T>(&self, streams: &super::table::StreamTable<T>, quantum_of: impl Fn(&T) -> &Quantum) {
         let newest = self.newest_stream;
         assert!(self.last_member <= newest, "the round ends with stream {}, after {newest}", self.last_member);

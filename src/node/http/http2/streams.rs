@@ -388,7 +388,6 @@ impl Stream {
 
 #[cfg(feature = "mutants")]
 impl OpenStreams {
-    /// `pausing` is the connection's list of pausing streams.
     pub fn check_invariants(&self, pausing: &[StreamId], site: &crate::Site) {
         self.all.check_invariants();
         self.all.check_list("ready", &self.ready, |stream| stream.is_ready);

@@ -272,7 +272,7 @@ pub fn add_timeline(trace: &mut Vec<Timeline>, timeline: Timeline) {
 
 #[cfg(any(test, feature = "mutants"))]
 impl InFlightRequests {
-    /// `origins` are those of all requests without a reply.
+    /// `origins` has the origin of each request without a reply.
     pub fn check_invariants<'a>(&self, origins: impl Iterator<Item = &'a Origin>) {
         assert!(self.replied.is_empty(), "the turn has not freed the slots {:?}", self.replied);
         let (mut timed, mut cost) = (0, 0);

@@ -1,4 +1,4 @@
-//! Asserts the invariants of the state that the clients of one loop share. Only tests compile this file.
+//! Asserts the invariants of the state that the clients of one loop share. Only the unit tests and the simulator compile this file.
 
 use std::time::Instant;
 
@@ -10,7 +10,7 @@ impl Clients {
         self.phase
     }
 
-    /// The Redis clients of all loops of the port.
+    /// The number of Redis clients at all loops of the port.
     pub fn redis_clients(&self) -> usize {
         match &self.port {
             ClientPort::Ordered(port) => port.redis_clients(),
@@ -40,8 +40,12 @@ impl Clients {
         table.check_wake_ups();
     }
 
-    /// These parts may differ from a fresh loop: the caches of Redis's cursors and scripts, the samplers, the free slots of the meter,
-    /// the closed connections in the reserve's list, and the drain, the pauses and the retry times of the HTTP port.
+    /// Panics if a client has left any state behind. These parts may differ from a fresh loop:
+    ///
+    /// - the caches of Redis's cursors and scripts
+    /// - the samplers, and the free slots of the meter
+    /// - the closed connections in the reserve's list
+    /// - the drain, the pauses and the retry times of the HTTP port
     pub fn check_idle(&self) {
         assert!(self.sent.origins().next().is_none(), "an idle loop waits for replies: {:?}", self.sent);
         assert!(self.notifications.is_empty(), "an idle loop keeps {:?}", self.notifications);

@@ -170,7 +170,7 @@ impl RequestMeter {
 
 #[cfg(any(test, feature = "mutants"))]
 impl RequestMeter {
-    /// `origins` are those of all requests without a reply.
+    /// `origins` has the origin of each request without a reply.
     pub fn check_invariants<'a>(&self, origins: impl Iterator<Item = &'a Origin>) {
         self.in_flight.check_invariants(origins);
         self.latency.check_invariants();

@@ -334,7 +334,7 @@ impl OrderedPort {
 
 #[cfg(any(test, feature = "mutants"))]
 impl OrderedPort {
-    /// The Redis clients of all loops.
+    /// The number of Redis clients at all loops of the port.
     pub fn redis_clients(&self) -> usize {
         self.resp_host.clients()
     }

@@ -44,7 +44,7 @@ pub struct OpenConnection {
     /// reading until a read shows the end.
     pub input_ended: bool,
     /// The connection is on the *ready list*: it may have input or other work.
-    /// This flag and the next two are set exactly while their list names the connection.
+    /// This flag, `is_on_write_list` and `is_deferred` are each set if and only if their list has the connection.
     pub(super) is_on_ready_list: bool,
     /// The connection is on the *write list*: it may have output.
     pub(super) is_on_write_list: bool,

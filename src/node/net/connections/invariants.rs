@@ -1,4 +1,4 @@
-//! Asserts the invariants of the connection table between two turns. Only tests compile this file.
+//! Asserts the invariants of the connection table between two turns. Only the unit tests and the simulator compile this file.
 //!
 //! Socket events are edge-triggered. So a connection that is on no list must have no work: it must wait for its socket, for a reply,
 //! for memory or for a deadline.
@@ -118,7 +118,7 @@ impl OpenConnection {
         let awaits_memory = requests.awaited_reply_bytes().is_some() && self.memory.is_waiting_reader;
         let will_resume = requests.has_output() || requests.awaits_oldest_reply() || awaits_memory;
         assert!(requests.is_idle() || will_resume, "nothing will resume the requests of {id:?}: {self:?}");
-        // Sharing the output frees memory after the loop has decided against a read. The next write decides again.
+        // The loop may skip a read for lack of memory, and then free memory by sharing the output. It reconsiders after its next write.
         let will_read = self.memory.awaits_turn || will_resume;
         assert!(!self.has_wanted_input() || will_read, "{id:?} is on no list, but can read: {self:?}");
     }

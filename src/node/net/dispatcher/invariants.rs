@@ -1,4 +1,5 @@
-//! Asserts that the dispatcher's counts agree with the connections, and with the requests that have left. Only tests compile this file.
+//! Asserts that the dispatcher's counts agree with the connections, and with the requests in flight. Only the unit tests and the
+//! simulator compile this file.
 //!
 //! A released request has exactly one owner: its connection's queue for the scheduler, a read round, or [`SentRequests`].
 
@@ -93,7 +94,7 @@ impl Dispatcher {
         }
         let waiting_clients = table.ordered_clients().filter(|(_, client)| !client.queue.is_empty()).count();
         assert_eq!(entries, waiting_clients, "the ordered connections in the fair queues");
-        // No reply may be left to wake the loop.
+        // A request that fits its window needs another turn at once, because no reply may come to wake the loop.
         if let Some(class) = self.scheduler.admissible_class() {
             assert!(
                 self.awaits_input && !table.is_idle(),
@@ -174,8 +175,13 @@ impl Dispatcher {
         assert_eq!(self.admission.waiting_polls(), polls, "the waiting polls");
     }
 
-    /// These parts may differ from a fresh dispatcher: the cache of users, the sizes and measurements of the windows, the debts in the
-    /// fair queues, the claim's margin, the number of the next round, and the work that no connection was charged for yet.
+    /// Panics if a client has left any state behind. These parts may differ from a fresh dispatcher:
+    ///
+    /// - the cache of users
+    /// - the sizes and measurements of the admission windows
+    /// - the debts in the fair queues, and the work that no connection was charged for yet
+    /// - the margin of the loop's claim on the port's limit on requests
+    /// - the number of the next read round
     pub(crate) fn check_idle(&self) {
         assert_eq!(self.admission.requests(), 0, "the requests of an idle loop");
         assert!(self.is_drained(), "an idle loop has charges, or {} waiting requests", self.waiting.count());

@@ -242,7 +242,7 @@ impl OrderedClient {
 
 #[cfg(any(test, feature = "mutants"))]
 impl OrderedClient {
-    /// Asserts that the connection's requests leave once, and in their order.
+    /// Asserts that the connection sends each request to consensus once, and in order.
     fn check_send(&mut self, sequence: u64) {
         let is_in_order = Some(sequence) > self.last_sent || self.pipeline.requests.may_repeat(sequence);
         debug_assert!(

@@ -100,7 +100,7 @@ pub(super) struct QueuedRequest {
 pub(super) struct OrderedQueue {
     requests: VecDeque<QueuedRequest>,
     /// The connection's entry in the fair queue, if it has one.
-    /// Between two turns, it has an entry exactly while a request waits.
+    /// Between two turns, the entry exists if and only if `requests` is not empty.
     position: Option<SchedulerPosition>,
 }
 
@@ -171,7 +171,7 @@ pub struct WaitingRequests {
     limits: WaitingLimits,
     /// The part of the port's loan that requests take. The node has read these requests, so it must also let them wait.
     pub(super) borrowed_bytes: usize,
-    /// This field and the next two are sums over the requests in the fair queues and in each [`OrderedQueue`].
+    /// `count`, `bytes` and `weight` are sums over the requests in the fair queues and in each [`OrderedQueue`].
     count: usize,
     bytes: usize,
     weight: usize,
@@ -367,7 +367,7 @@ impl OrderedQueue {
 
 #[cfg(any(test, feature = "mutants"))]
 impl WaitingRequests {
-    /// `queues` are those of all ordered connections.
+    /// `queues` has the queue of each ordered connection.
     pub(super) fn check_invariants<'a>(
         &self,
         queues: impl Iterator<Item = &'a OrderedQueue>,

@@ -62,11 +62,11 @@ impl Net {
         self.check_own_deadlines(wakes_at);
     }
 
-    /// Panics unless the client side equals that of a fresh loop. Call it after a turn, when all clients of the port have closed and all
+    /// Panics if a client has left any state behind in this loop. Call it after a turn, when all clients of the port have closed and all
     /// timeouts have passed. The sweeps of the memory go on for about three seconds after a shortage.
     ///
-    /// These parts may differ: the capacities of tables, the generations of slots, the metrics, the times of warnings, and the entries of
-    /// closed connections in the heap of deadlines and in the monitoring pool. Each component names its further exceptions.
+    /// An idle loop may differ from a fresh loop in the capacities of tables, the generations of slots, the metrics and the times of
+    /// warnings. The heap of deadlines and the monitoring pool may still list closed connections. Each component names further exceptions.
     pub fn check_idle(&self) {
         self.check_invariants();
         for (id, connection) in self.table.entries() {

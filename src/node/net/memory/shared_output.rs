@@ -90,7 +90,7 @@ pub struct SharedOutput {
     blocks: VecDeque<Arc<OutputBlock>>,
     /// The sent part of the first block.
     sent_bytes: usize,
-    /// The size of `blocks`, without `sent_bytes`.
+    /// The total length of `blocks`, minus `sent_bytes`.
     unsent_bytes: usize,
 }
 

@@ -214,7 +214,7 @@ pub fn describe(id: NodeId, one: &ProcessIdentity, other: &ProcessIdentity) -> S
 
 #[cfg(any(test, feature = "mutants"))]
 impl DuplicateDetector {
-    /// Holds after the first [`DuplicateDetector::choose_owner`].
+    /// Call this only after the first [`DuplicateDetector::choose_owner`].
     pub(super) fn check_invariants(&self, now: Moment) {
         assert!(self.displaced.is_some(), "a conflict has no loser: {self:?}");
         assert!(self.returns <= RIVAL_RETURNS_MIN, "the returns are counted after the detection: {self:?}");

@@ -48,7 +48,7 @@ fn not_applied_yet() -> Error {
 #[derive(Debug, Default)]
 pub struct LockoutCheck {
     may_have_certificate_logins: bool,
-    /// At most [`UNAPPLIED_MAX`] changes.
+    /// The list has at most [`UNAPPLIED_MAX`] changes.
     unapplied: Vec<UnappliedChange>,
 }
 

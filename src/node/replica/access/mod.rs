@@ -447,7 +447,7 @@ impl AccessControl {
 
     #[cfg(any(test, feature = "mutants"))]
     pub fn check_idle(&self, turn: &TurnContext) {
-        // Without users, only the next change makes the node forget a refused one. Without a leader, the log may be stale.
+        // A cluster without users forgets a refused change only at the next change. A node without a leader may have a stale log.
         if self.is_in_use() && turn.cluster.has_leader() && !turn.cluster.awaits_data() {
             self.lockout.check_idle();
         }

@@ -56,7 +56,7 @@ pub struct ClusterState {
     levels: Levels,
     /// The time of the first tick without a known leader. `None`: the last tick knew a leader.
     leaderless_since: Option<Moment>,
-    /// The part of the time since then for which the process was stopped. It is zero without such a time.
+    /// The part of the time since then for which the process was stopped. It is zero while `leaderless_since` is `None`.
     leaderless_pauses: Duration,
     /// Why this node serves no data: see [`wrong_cluster`].
     wrong_cluster: Option<Box<WrongCluster>>,

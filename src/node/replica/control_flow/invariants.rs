@@ -30,17 +30,17 @@ impl Replica {
         self.check_next_wake();
     }
 
-    /// Panics if any state is left that the requests of clients have caused. It allows for the node's own periodic work.
+    /// Panics if a client's request has left any state behind. The node's own periodic work does not count.
     ///
-    /// It holds from twice the request timeout plus 2 s after the last request has reached any node, by this node's clock. A request can
-    /// wait for two steps in a row, such as a login for its confirmation and then for its hash. For that whole time, the cluster must
-    /// keep its leader and commit its entries, and no process may pause.
+    /// After the last request has reached any node, wait for two request timeouts plus 2 s on this node's clock. A request can use up
+    /// two timeouts: a login waits for its confirmation, and then for its hash. During that wait, the cluster must keep its leader and
+    /// commit its entries, and no process may pause.
     ///
     /// The watch engines own the waiting watches, and the background thread owns the open images. This check sees neither.
     pub fn check_idle(&self) {
         let turn = &self.turn;
         assert_eq!(turn.ledger.open_count(), 0, "an idle node has requests without a reply: {:?}", turn.ledger);
-        // Without open requests, the invariants leave no request in any component.
+        // `check_owners` compares the components' requests with the ledger, so it proves that no component keeps a request.
         self.check_invariants();
         self.proposer.check_idle(turn);
         self.writes.check_idle(turn);
@@ -158,7 +158,7 @@ impl Replica {
         assert_eq!(self.scripts.proposed_count(), script_writes, "the proposed scripts differ from their open writes");
     }
 
-    /// A request that no component has would never get a reply. A request in two components would get two.
+    /// A request without an owner would never get a reply. A request with two owners would get two replies.
     fn check_owners(&self) {
         let counts = [
             ("proposer", count_requests(self.proposer.recipients())),
@@ -232,7 +232,7 @@ impl Replica {
         }
     }
 
-    /// Asserts the rules of order, before the router carries the `decision` out.
+    /// Asserts that the `decision` keeps the order of the request's connection, and records the decision in the ledger.
     pub(super) fn check_decision(
         &mut self,
         arrival: Arrival,

@@ -430,7 +430,8 @@ impl Forwarder {
         }
     }
 
-    /// Asserts the rules of order for a request of an own client that goes on now. `is_repeat`: this node has forwarded it before.
+    /// Asserts that routing this request now keeps the order of its connection. `is_repeat` is true if this node has forwarded the
+    /// request before. The check skips the requests of peers.
     #[cfg(any(test, feature = "mutants"))]
     pub fn check_order(&self, cluster: &ClusterState, recipient: Recipient, request: &Request, is_repeat: bool) {
         let Some(origin) = recipient.origin().filter(|_| raftkv_base::guard::asserting()) else { return };

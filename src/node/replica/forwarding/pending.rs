@@ -52,7 +52,7 @@ impl PendingForward {
 /// The net thread limits the number of requests.
 #[derive(Debug, Default)]
 pub struct PendingForwards {
-    /// Each request is from an own client that waits for a leader. The ids are below `forward_id_next`, and the terms ascend.
+    /// Each request is from a client of this node that waits for a leader. The ids are below `forward_id_next`, and the terms ascend.
     forwards: BTreeMap<u64, PendingForward>,
     /// How many of `forwards` are reads that any node may answer.
     follower_reads: usize,

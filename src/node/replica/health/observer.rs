@@ -29,7 +29,7 @@ struct ObservedPeer {
     last_report_at: Moment,
     /// The first of the consecutive checks that have missed the peer.
     missed_at: Option<Moment>,
-    /// It is set only together with `missed_at`.
+    /// This flag is true only while `missed_at` is `Some`.
     is_reported_down: bool,
 }
 

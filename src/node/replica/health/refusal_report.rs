@@ -23,7 +23,7 @@ struct Reading {
 #[derive(Clone, Copy, Debug, Default)]
 struct LimitHistory {
     last_rise: Reading,
-    /// Its total does not exceed that of `last_rise`.
+    /// The total of this reading is at most the total of `last_rise`.
     last_warning: Reading,
 }
 

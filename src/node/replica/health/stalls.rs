@@ -33,7 +33,7 @@ const TICK_STEP_MAX: Duration = Duration::from_secs(1);
 struct ProgressTimer<P> {
     /// `None`: no work is pending.
     position: Option<P>,
-    /// It is zero without a `position`.
+    /// The wait is zero while `position` is `None`.
     waited: Duration,
 }
 

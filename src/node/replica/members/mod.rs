@@ -76,7 +76,6 @@ pub struct MembershipManager {
     /// The members that the net thread knows.
     /// The peers in [`ClusterState`] are exactly these members, without this node.
     known: KnownMembers,
-    /// Their deadlines are after the last tick.
     changes: Vec<PendingChange>,
     /// `None`: this node has only an id and an address.
     settings: Option<MemberSettings>,

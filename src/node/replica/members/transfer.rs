@@ -17,7 +17,6 @@ struct PendingTransfer {
 
 #[derive(Debug, Default)]
 pub struct Transfers {
-    /// Their deadlines are after the last tick.
     pending: Vec<PendingTransfer>,
 }
 

@@ -78,11 +78,11 @@ pub struct Policy {
     me: NodeId,
     term: Term,
     resigned_term: Option<Term>,
-    /// It is empty while a successor is awaited.
+    /// The list is empty while `awaited` is `Some`.
     advantages: Vec<Advantage>,
     /// The successor of a hand-over whose result is not known yet.
     awaited: Option<NodeId>,
-    /// One for each member at most, with a length from [`BACK_OFF_MIN`] to [`BACK_OFF_MAX`].
+    /// Each member has at most one back-off, with a length from [`BACK_OFF_MIN`] to [`BACK_OFF_MAX`].
     back_offs: Vec<BackOff>,
 }
 

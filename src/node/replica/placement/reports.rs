@@ -27,7 +27,7 @@ impl Peer {
     }
 }
 
-/// It has one report of each peer at most.
+/// The fitness reports of the peers, at most one from each peer.
 #[derive(Debug, Default)]
 pub struct ReceivedReports(Vec<Peer>);
 

@@ -45,8 +45,7 @@ use crate::time::keep_alives::KeepAlives;
 pub struct PendingReads {
     /// The reads that this node has admitted as the leader, and that have not asked for their confirmation.
     leader_reads: Vec<(Recipient, Request)>,
-    /// The same for a follower.
-    /// Only own clients read at a follower.
+    /// The reads that this node has admitted as a follower, and that have not asked for their confirmation. No peer has sent them.
     follower_reads: Vec<(Recipient, Request)>,
     queue: ConfirmationQueue<Request>,
     /// The last batch with a forwarded read that has needed a round.
@@ -256,7 +255,7 @@ impl PendingReads {
         assert!(of_peer.is_none(), "this node reads as a follower for another node: {of_peer:?}");
     }
 
-    /// Another node leads.
+    /// Call this only while another node leads.
     #[cfg(any(test, feature = "mutants"))]
     pub fn check_following(&self) {
         assert!(self.leader_reads.is_empty(), "a follower keeps the reads of a leader: {:?}", self.leader_reads);

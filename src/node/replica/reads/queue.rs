@@ -24,7 +24,6 @@ pub enum ConfirmedBy {
 pub struct Batch<T> {
     pub items: Vec<(Recipient, T)>,
     pub confirmed_by: ConfirmedBy,
-    /// It is after the last tick, and within the request timeout and the pauses of the process.
     pub deadline: Moment,
     /// The requests must see the log up to here, whatever their read index is.
     index_min: LogIndex,
@@ -33,7 +32,7 @@ pub struct Batch<T> {
 /// It needs no limit of its own, because the net thread limits the number of requests.
 #[derive(Debug)]
 pub struct ConfirmationQueue<T> {
-    /// Raft fails the batches for a majority when this node loses the lead.
+    /// At a follower, no batch waits for a majority, because Raft fails those confirmations when this node loses the lead.
     unconfirmed: BTreeMap<ReadId, Batch<T>>,
     /// By the index that must be applied first.
     /// No list is empty, and no index is below the `index_min` of its batches. Between turns, each index is unapplied, unless the
@@ -174,7 +173,7 @@ impl<T> ConfirmationQueue<T> {
         self.all_batches().map(|batch| batch.items.len()).sum()
     }
 
-    /// Another node leads.
+    /// Call this only while another node leads.
     #[cfg(any(test, feature = "mutants"))]
     pub fn check_following(&self) {
         let id =

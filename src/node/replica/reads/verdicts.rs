@@ -95,7 +95,7 @@ impl PendingVerdicts {
         self.queue.check_invariants(turn);
     }
 
-    /// Another node leads.
+    /// Call this only while another node leads.
     #[cfg(any(test, feature = "mutants"))]
     pub fn check_following(&self) {
         self.queue.check_following();

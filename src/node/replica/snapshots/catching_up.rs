@@ -38,7 +38,7 @@ pub enum LogGrowth {
 #[derive(Debug)]
 pub struct PostponedSnapshot {
     growth: LogGrowth,
-    /// It is less than [`WAIT_MAX`] before the last tick, and not after `round_since`.
+    /// The start of the postponement. It is less than [`WAIT_MAX`] before the last tick, and not after `round_since`.
     since: Moment,
     round_since: Moment,
     /// `None`: the first round has not begun.

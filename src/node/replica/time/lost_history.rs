@@ -26,7 +26,7 @@ pub(super) struct HistoryGap {
     time_ms: u64,
     phase: Phase,
     /// The memory is too small for the missing versions.
-    /// It is set only together with `is_evicted`.
+    /// This flag implies `is_evicted`.
     awaits_memory: bool,
     is_evicted: bool,
     is_alone: bool,

@@ -20,7 +20,7 @@ const OUTAGE_MIN: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub struct Outage {
-    /// It is closed once this node has followed a leader for half of [`OUTAGE_MIN`].
+    /// The outage ends once this node has followed a leader for half of [`OUTAGE_MIN`].
     is_open: bool,
     /// Since when this node follows a leader.
     following_since: Option<Moment>,

@@ -27,7 +27,7 @@ const STEP_ITEMS: usize = 2048;
 #[derive(Debug, Default)]
 pub struct HistoryRefiller {
     refill: Option<Box<HistoryRefill>>,
-    /// It exists only during a refill.
+    /// The request for a block. It is `None` while `refill` is `None`.
     request: Option<BlockRequest>,
     /// Chooses the peer.
     failures: usize,

@@ -28,7 +28,7 @@ const NEXT_POLL_WITHIN: Duration = Duration::from_millis(50);
 pub struct WatchedEntries {
     /// The last appended entry that may change a watched key.
     last: LogIndex,
-    /// At most [`READ_INDEX_REQUESTS_MAX`].
+    /// The number of ReadIndex requests that the follower may still send, at most [`READ_INDEX_REQUESTS_MAX`].
     requests_left: u32,
     all_watched_until: Moment,
 }

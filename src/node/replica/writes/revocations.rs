@@ -24,7 +24,7 @@ struct HeldWrite {
 
 #[derive(Debug, Default)]
 pub struct PendingRevocations {
-    /// Each write has a recipient, a result for each command, and at least one such lease.
+    /// Each write has a recipient, a result for each command, and at least one lease in `revoked_leases`.
     held: Vec<HeldWrite>,
 }
 

@@ -437,7 +437,7 @@ pub fn idle_connections(table: &ConnectionTable) -> impl Iterator<Item = (Moment
 
 #[cfg(any(test, feature = "mutants"))]
 impl MultiplexedClient {
-    /// Only for a connection that is on no list.
+    /// Asserts that the client has no work left. Call this only for a connection that is in no work queue.
     pub fn check_at_rest(&self, id: ConnectionId) {
         assert!(!self.has_work(), "{id:?} is on no list, but has work in {self:?}; is due: {}", self.is_due);
         let must_close = match self.protocol.phase() {

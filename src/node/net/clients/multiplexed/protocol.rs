@@ -77,8 +77,8 @@ pub trait MultiplexedProtocol: Send {
     #[cfg(feature = "mutants")]
     fn check_invariants(&self) {}
 
-    /// Panics if closed connections have left anything in the state that all connections of the port share. Only a protocol can reach
-    /// that state, so open a new protocol for this call. No loop of the port may have a client.
+    /// Panics if closed connections have left anything in the state that all connections of the port share. Only a connection's protocol
+    /// can reach that state, so the caller opens a protocol for this check. Call it only while no loop of the port has a client.
     #[cfg(feature = "mutants")]
     fn check_idle(&self) {}
 }

@@ -219,7 +219,7 @@ impl<W> Scheduler<W> {
         })
     }
 
-    /// `charges` are those of all requests without a reply.
+    /// `charges` has the charge of each request without a reply.
     pub fn check_invariants(&self, charges: impl Iterator<Item = Charge> + Clone) {
         for ClassState { window, queue, .. } in &self.classes {
             window.check_invariants(charges.clone());

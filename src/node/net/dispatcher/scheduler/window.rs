@@ -43,7 +43,7 @@ pub struct AdmissionWindow {
     charge_max: u64,
     /// The sum of the regular charges of the requests without a reply.
     in_flight: u64,
-    /// The sum of their express charges. It is at most [`EXPRESS_ALLOWANCE`].
+    /// The sum of the express charges of the requests without a reply. It is at most [`EXPRESS_ALLOWANCE`].
     express_in_flight: u64,
     /// Adapts the limit to the measured delays. It is `None` for a window with a fixed limit.
     control: Option<DelayControl>,
@@ -140,7 +140,7 @@ impl AdmissionWindow {
             || (cost <= EXPRESS_COST_MAX && self.express_in_flight + cost <= EXPRESS_ALLOWANCE)
     }
 
-    /// `charges` are those of all requests without a reply.
+    /// `charges` has the charge of each request without a reply, also for the other windows.
     pub fn check_invariants(&self, charges: impl Iterator<Item = Charge>) {
         let (mut regular, mut express, mut timed) = (0, 0, 0);
         for charge in charges.filter(|charge| charge.class == self.class) {

@@ -34,7 +34,7 @@ pub struct Link {
     /// `Moved`.
     pub(super) reported: Arc<str>,
     pub(super) state: LinkState,
-    /// It is empty until the socket has connected.
+    /// The queue is empty until the socket has connected.
     pub(super) queue: LinkQueue,
     pub(super) backoff: Backoff,
     /// The number of the present attempt to connect. Each name look-up carries the number of its attempt, so the loop

@@ -103,7 +103,7 @@ pub struct Links {
     shared: Arc<SharedState>,
     redis: Arc<SharedRedis>,
     roster: SharedRoster,
-    /// The links on which this node sends. Each other member has a link, and so may a guest.
+    /// The links on which this node sends. Each other member has a link. A node outside the known members may have a link too.
     links: BTreeMap<NodeId, Link>,
     /// Identifies the last hello that this node has sent. It consists of a random id of this process and a counter.
     attempt: HelloId,

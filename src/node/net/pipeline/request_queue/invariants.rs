@@ -1,4 +1,5 @@
-//! Asserts the invariants of a connection's request queue, and the rules of `ordering`. Only tests compile this file.
+//! Asserts the invariants of a connection's request queue, and the rules of `ordering`. Only the unit tests and the simulator
+//! compile this file.
 
 use std::collections::VecDeque;
 

@@ -84,7 +84,7 @@ pub struct KeepAlives {
     /// A removal of marks could not be proposed yet. The leader tries again in each turn, before the clients' writes.
     /// It is always set in the phase `Inheriting`, and never in the phase `Following`.
     owes_removal: bool,
-    /// It has entries only in the phase `Renewing`, and only after `noted`.
+    /// These records exist only in the phase `Renewing`, and name only log entries after `noted`.
     delayed: DelayedKeepAlives,
 }
 
@@ -305,7 +305,7 @@ impl KeepAlives {
         }
     }
 
-    /// A leader is known, and the replica has followed its election.
+    /// Call this only while a leader is known, and after the replica has handled the change to that leader.
     #[cfg(any(test, feature = "mutants"))]
     pub fn check_term(&self, cluster: &ClusterState) {
         assert_eq!(self.term, led_term(cluster), "the ends of the leases belong to another term than this node leads");

@@ -82,7 +82,7 @@ enum PacingState {
 
 #[derive(Clone, Copy, Debug)]
 struct Pacing {
-    /// It is positive, and at most [`INTERVAL_MAX`].
+    /// The interval is positive, and at most [`INTERVAL_MAX`].
     interval: Duration,
     /// No stall has confirmed the limit yet.
     is_probe: bool,

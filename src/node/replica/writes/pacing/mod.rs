@@ -68,7 +68,7 @@ impl BatchPacer {
         self.timer.check_invariants(turn);
     }
 
-    /// Another node leads.
+    /// Call this only while another node leads.
     #[cfg(any(test, feature = "mutants"))]
     pub fn check_following(&self) {
         assert!(self.timer.is_idle(), "a follower times the commit of a batch: {:?}", self.timer);
