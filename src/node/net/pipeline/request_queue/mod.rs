@@ -365,14 +365,15 @@ impl RequestQueue {
         length: ReplyLength,
         admission: &mut Admission,
     ) {
+        // A login that gets `busy` has failed too, so no later request may run outside the user's home.
+        if let Request::Login(_) = request {
+            self.requests_max = 0;
+            self.login_sequence = Some(self.first_sequence + self.slots.len() as u64);
+        }
         let is_exempt = self.shares_admission_with_last_put(&request);
         if is_exempt || admission.try_take(&request) {
             Step::Decoded.pass(format_args!("{} bytes", request.describe().memory_bytes()));
             self.held_bytes += request.describe().memory_bytes();
-            if let Request::Login(_) = request {
-                self.requests_max = 0;
-                self.login_sequence = Some(self.first_sequence + self.slots.len() as u64);
-            }
             return self.push(RequestState::Waiting { request, if_not_leading }, length, u16::from(!is_exempt));
         }
         let requests = admission.requests_max();

@@ -7,9 +7,11 @@ mod write_groups;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
-use raftkv_api::{CloseReason, IfNotLeading, Operation, Outcome, Reply, Request};
+use raftkv_api::access::{AccessChange, Caller, NewUser};
+use raftkv_api::{CloseReason, Command, CommandKind, IfNotLeading, Operation, Outcome, Reply, Request, Routine};
 use raftkv_base::limits::{LINE_BYTES_MAX, SMALL_CLIENT_BYTES};
 use raftkv_base::{Random, Revision};
+use raftkv_interthread::SharedState;
 
 use super::{Store, node_id, put_done, puts_done, results, value};
 use crate::settings::MemoryPressure;
@@ -672,4 +674,17 @@ fn a_published_message_behind_a_login_does_not_keep_the_login_open() {
     talk.reply(0, Reply { result: Ok(Outcome::LoggedIn(Default::default())), leader: None });
     assert!(talk.hears().ends_with("message\r\n"));
     assert_eq!(talk.says("*1\r\n$4\r\nPING\r\n").hears(), "+PONG\r\n");
+}
+
+#[test]
+fn a_login_that_gets_busy_has_failed() {
+    let shared = SharedState::default();
+    let change = AccessChange::AddUser(NewUser { name: "ann".into(), ..NewUser::default() });
+    shared.served.write().store.apply(&Command::from(CommandKind::Routine(Arc::new(Routine::new(change.into())))));
+    shared.served.publish_access(&shared.served.access());
+    let mut talk = talk();
+    talk.pipeline.refresh_user(&shared, None);
+    while talk.admission.try_take(&Request::Status) {}
+    assert!(talk.says("LOGIN ann secret\n").hears().starts_with("ERR busy"));
+    assert_eq!(talk.pipeline.caller(), Caller::FAILED);
 }
