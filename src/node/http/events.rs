@@ -123,3 +123,21 @@ fn write_events(ChangePage { changes, next, .. }: &ChangePage, out: &mut BytesMu
     }
     if changes.is_empty() { writeln!(out, "id: {}\n", next.prev()) } else { Ok(()) }
 }
+
+#[cfg(test)]
+mod tests {
+    use raftkv_api::Change;
+
+    use super::*;
+
+    #[test]
+    fn a_revision_gets_its_id_only_on_the_page_with_its_last_change() {
+        let change = Change::new(Revision(7), "a".into(), None, None);
+        for (next, more) in [(7, true), (8, false)] {
+            let mut out = BytesMut::new();
+            write_events(&ChangePage::new(vec![change.clone()], Revision(next), "".into()), &mut out).unwrap();
+            let events = str::from_utf8(&out).unwrap();
+            assert_eq!((events.contains(r#""more":true"#), events.starts_with("id: 7\n")), (more, !more), "{events}");
+        }
+    }
+}
