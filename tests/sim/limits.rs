@@ -120,6 +120,7 @@ const LIMITS: &[(&str, u64, u64)] = &[
     ("watch_sets_bytes", 65_536, 262_144),
     ("WATCH_SET_CALL_WATCHES_MAX", 1, 2),
     // HTTP and etcd
+    ("http_requests_max", 2, 6),
     ("slice_visits_max", 2, 32),
     ("SMALL_LIST_BYTES", 1, 16),
     ("lists_share_bytes", 2, 256),

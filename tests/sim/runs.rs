@@ -23,7 +23,7 @@ const REPEATED_EVERY: u64 = 4;
 /// The test command also runs these seeds, because its series lacks a rare fault: a start that is refused for damage.
 const SEEDS_WITH_RARE_FAULTS: &[u64] = &[302];
 /// A series of this length finds out which limits its seeds reach. That takes about five further runs for each limit.
-const SEEDS_FOR_LIMITS: u64 = 500;
+const SEEDS_FOR_LIMITS: u64 = 2000;
 
 /// The result of one run.
 pub struct Ran {

@@ -643,6 +643,14 @@ pub const fn asserting() -> bool {
     true
 }
 
+/// A `debug_assert!` of a rule that a removed guard may break. See [`asserting`].
+#[macro_export]
+macro_rules! assert_rule {
+    ($holds:expr $(, $($message:tt)+)?) => {
+        debug_assert!($holds || !$crate::guard::asserting() $(, $($message)+)?)
+    };
+}
+
 #[cfg(feature = "mutants")]
 pub use switch::{assert_nothing, asserting, mutant, remove};
 

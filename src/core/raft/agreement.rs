@@ -14,7 +14,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use raftkv_base::guard::{Guard, asserting, mutant};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{LogIndex, Moment, NodeId, Term};
 
 use super::{Outputs, Raft, RoleState, quorum};
@@ -102,7 +102,7 @@ impl Raft {
     pub fn note_applied(&mut self, digest: StateDigest) {
         let known = &mut self.agreement.known;
         let in_order = known.back().is_none_or(|last| last.index.next() == digest.index);
-        debug_assert!(in_order || !asserting(), "a digest is missing or out of order");
+        raftkv_base::assert_rule!(in_order, "a digest is missing or out of order");
         known.push_back(digest);
         if known.len() > DIGESTS_REMEMBERED {
             known.pop_front();

@@ -60,6 +60,9 @@ pub(super) struct ReadIndexRequests {
     waiting: Vec<ReadId>,
     /// The index in the last answer, and the answer's term.
     named: (Term, LogIndex),
+    /// The term and the token of the newest request. No further request may have these, or earlier ones.
+    #[cfg(debug_assertions)]
+    newest: Option<(Term, u64)>,
 }
 
 struct ReadIndexRequest {
@@ -78,6 +81,8 @@ impl ReadIndexRequests {
             asked: VecDeque::new(),
             waiting: Vec::new(),
             named: (Term::ZERO, LogIndex::ZERO),
+            #[cfg(debug_assertions)]
+            newest: None,
         }
     }
 
@@ -102,6 +107,14 @@ impl ReadIndexRequests {
 
     fn newest_token(&self) -> u64 {
         self.token + self.asked.len().saturating_sub(1) as u64
+    }
+
+    /// The answer to an earlier request with the same token would confirm reads that arrived after that request.
+    #[cfg(debug_assertions)]
+    fn check_new_token(&mut self, term: Term) {
+        let new = Some((term, self.newest_token()));
+        let earlier = std::mem::replace(&mut self.newest, new);
+        raftkv_base::assert_rule!(new > earlier, "the ReadIndex request {new:?} follows {earlier:?}");
     }
 
     /// The requests in progress have become useless. Their reads wait again, before later ones. Only a later term may reuse the
@@ -168,6 +181,8 @@ impl Raft {
             }
             Some(leader) => {
                 requests.asked.push_back(ReadIndexRequest { term, leader, reads, asked_at: now, asks: 1 });
+                #[cfg(debug_assertions)]
+                requests.check_new_token(term);
                 self.send_read_index_request(leader, out);
             }
         }

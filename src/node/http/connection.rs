@@ -19,7 +19,6 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use raftkv_api::{CloseReason, ReplyResult};
-use raftkv_base::guard::asserting;
 use raftkv_base::{Moment, lowered};
 use raftkv_http2::PREFACE;
 use raftkv_interthread::client_shares::ClientActivity;
@@ -170,8 +169,8 @@ impl HttpConnection {
     }
 
     fn respond(&mut self, response: HttpResponse, out: &mut BytesMut, port: &PortState) {
-        debug_assert!(
-            (self.state == HttpState::Answering && !self.exchange.is_streaming()) || !asserting(),
+        raftkv_base::assert_rule!(
+            (self.state == HttpState::Answering && !self.exchange.is_streaming()),
             "request {} gets a second response",
             self.call
         );

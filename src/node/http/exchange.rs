@@ -25,7 +25,6 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use raftkv_api::{CapacityLimit, Error, ErrorCode, ReplyResult, Request};
 use raftkv_base::Moment;
-use raftkv_base::guard::asserting;
 use raftkv_base::lowered;
 use raftkv_interthread::events::result_cost_bytes;
 use raftkv_interthread::memory_shares::{MODERATE_BYTES, SMALL_REPLY_BYTES};
@@ -148,8 +147,8 @@ impl HttpExchange {
         out: &mut dyn ResponseSink,
         node: &mut EtcdNode<'_, '_>,
     ) -> HttpProgress {
-        debug_assert!(
-            (matches!(self.state, ExchangeState::Idle) && !self.is_streaming) || !asserting(),
+        raftkv_base::assert_rule!(
+            (matches!(self.state, ExchangeState::Idle) && !self.is_streaming),
             "a request begins before the previous answer is complete"
         );
         let context = &mut *node.context;
@@ -271,8 +270,8 @@ impl HttpExchange {
                 HttpProgress::Responds(response)
             }
             HttpStep::Stream { head, part, next } => {
-                debug_assert!(
-                    head.is_some() != self.is_streaming || !asserting(),
+                raftkv_base::assert_rule!(
+                    head.is_some() != self.is_streaming,
                     "exactly the first part of a streamed answer must have a head"
                 );
                 if let Some(head) = head {
@@ -326,8 +325,8 @@ impl HttpExchange {
             let why = "requests and unread answers take the memory of the HTTP port; try again";
             return self.take_answer(Err(Error::new(ErrorCode::Busy, why)), then);
         }
-        debug_assert!(
-            self.reserved_reply_bytes == 0 || !asserting(),
+        raftkv_base::assert_rule!(
+            self.reserved_reply_bytes == 0,
             "the previous request still reserves {} bytes",
             self.reserved_reply_bytes
         );

@@ -16,7 +16,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raftkv_api::{ErrorCode, Reply, Request};
-use raftkv_base::guard::asserting;
 use raftkv_base::{LogIndex, Moment, NodeId};
 use raftkv_interthread::events::ReplyAddress;
 use raftkv_raft::{ReadId, ReadReady};
@@ -104,11 +103,11 @@ impl Connection {
         let (logged_position, logged_arrival) = self.last_logged;
         let keeps_order = matches!(request.kind, RequestKind::Write | RequestKind::InterleavedRead);
         let is_overtaken = keeps_order && position < logged_position && request.arrival < logged_arrival;
-        debug_assert!(
-            !is_overtaken || !asserting(),
+        raftkv_base::assert_rule!(
+            !is_overtaken,
             "{recipient:?} goes on, but the later write {logged_position} of its connection is in the log"
         );
-        debug_assert!(!request.is_logged || !asserting(), "{recipient:?} goes on, but it is in the log already");
+        raftkv_base::assert_rule!(!request.is_logged, "{recipient:?} goes on, but it is in the log already");
     }
 }
 
@@ -215,8 +214,8 @@ impl RequestLedger {
 
     fn on_reply(&mut self, BuiltReply { recipient, error }: BuiltReply) {
         let Some((key, position)) = position_of(recipient) else { return };
-        debug_assert!(
-            self.request(recipient).is_some() || !asserting(),
+        raftkv_base::assert_rule!(
+            self.request(recipient).is_some(),
             "{recipient:?} gets a reply with the error {error:?}, but has no open request"
         );
         let Some(connection) = self.connections.get_mut(&key) else { return };
@@ -228,7 +227,7 @@ impl RequestLedger {
         let is_local = request.forward == ForwardState::Local;
         if request.kind == RequestKind::Read && is_local && error.is_none() {
             let is_confirmed = request.confirmed_index.is_some() || request.proven_index.is_some();
-            debug_assert!(is_confirmed || !asserting(), "{recipient:?} is served without a confirmation: {request:?}");
+            raftkv_base::assert_rule!(is_confirmed, "{recipient:?} is served without a confirmation: {request:?}");
         }
         let was_at_peer = matches!(request.forward, ForwardState::Sent | ForwardState::Overtaken);
         connection.requests.remove(&position);
@@ -247,8 +246,8 @@ impl RequestLedger {
     pub fn on_confirmation_begun(&mut self, id: ReadId, recipients: impl Iterator<Item = Recipient>) {
         for recipient in recipients {
             let Some(request) = self.request_mut(recipient) else { continue };
-            debug_assert!(
-                id > request.earlier_confirmation || !asserting(),
+            raftkv_base::assert_rule!(
+                id > request.earlier_confirmation,
                 "{recipient:?} waits for the confirmation {id:?}, which began before its arrival"
             );
             request.confirmations.push(id);
@@ -260,6 +259,14 @@ impl RequestLedger {
         for request in requests.filter(|request| request.confirmations.contains(&ready.id)) {
             request.confirmed_index = Some(request.confirmed_index.map_or(ready.index, |index| index.min(ready.index)));
         }
+    }
+
+    /// Asserts that a read without a confirmation of its own has proven the lead, and waits for the entries of that time.
+    pub fn check_waiting(&self, recipient: Recipient, index_min: LogIndex) {
+        let Some(request) = self.request(recipient).filter(|request| request.is_unique) else { return };
+        let is_covered =
+            !request.confirmations.is_empty() || request.proven_index.is_some_and(|index| index <= index_min);
+        assert!(is_covered, "{recipient:?} waits only for entry {index_min}: {request:?}");
     }
 
     /// Asserts that the state after the entry `applied` is new enough for the read. A read that has proven the lead needs no confirmation.
@@ -274,8 +281,8 @@ impl RequestLedger {
     pub fn check_confirmed(&self, recipient: Recipient, applied: LogIndex) {
         let request = self.request(recipient);
         let index = request.and_then(|request| request.confirmed_index);
-        debug_assert!(
-            index.is_some_and(|index| index <= applied) || !asserting(),
+        raftkv_base::assert_rule!(
+            index.is_some_and(|index| index <= applied),
             "{recipient:?} is served after entry {applied}, but its confirmations have named {index:?}: {request:?}"
         );
     }
@@ -304,7 +311,7 @@ impl RequestLedger {
             ForwardState::Sent => !request.is_write() && !recipient.is_interleaved(),
             ForwardState::Overtaken => false,
         };
-        debug_assert!(may_go_on || !open.is_unique || !asserting(), "{recipient:?} must not be repeated: {open:?}");
+        raftkv_base::assert_rule!(may_go_on || !open.is_unique, "{recipient:?} must not be repeated: {open:?}");
         open.forward = next;
     }
 

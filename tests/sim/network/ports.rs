@@ -1,5 +1,6 @@
 //! Builds the event loops of a process for both ports, as the server does, and ends them.
 
+use raftkv_base::lowered_limits::lowered;
 use raftkv_http::{Site, open_connection, port_limits};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{KnownMembers, PeerCredit};
@@ -93,6 +94,7 @@ impl World {
         let own = self.net_config(at, &me, &shared, &redis);
         let mut http = self.net_config(at, &Me { known: KnownMembers::default(), ..me.clone() }, &shared, &redis);
         http.limits = lowered_limits(port_limits(http.limits.connections_max));
+        http.limits.requests_max = lowered("http_requests_max", http.limits.requests_max);
         let net_threads = self.plan.net_threads as usize;
         let (loops, mailboxes) = build_loops(host, [own, http], &credit, net_threads, Duration::from_secs(8));
         let undrained_loops = loops.iter().filter(|(_, port)| *port == HTTP_PORT).count();

@@ -39,7 +39,7 @@ struct ScheduledLoop {
     owes_wake: bool,
     /// Its `requests` lack the `exempt_requests`.
     load: LoopLoad,
-    /// The requests that may exceed the limit, since the loop last had no request.
+    /// An upper bound of the open requests that may exceed the limit.
     exempt_requests: usize,
 }
 
@@ -203,10 +203,8 @@ impl ScheduledLoop {
             FromLoop::Submitted(.., Request::Status | Request::Login(_)) => self.exempt_requests += 1,
             FromLoop::Submitted(.., request) if request.is_unnumbered_keep_alive() => self.exempt_requests += 1,
             FromLoop::TurnEnded(load) => {
-                if load.requests == 0 {
-                    self.exempt_requests = 0;
-                }
-                self.load = LoopLoad { requests: load.requests.saturating_sub(self.exempt_requests), ..*load };
+                self.exempt_requests = self.exempt_requests.min(load.requests);
+                self.load = LoopLoad { requests: load.requests - self.exempt_requests, ..*load };
                 self.turn_began = None;
             }
             _ => {}

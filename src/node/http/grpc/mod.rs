@@ -15,7 +15,6 @@ use bytes::BytesMut;
 pub use headers::{GrpcHead, parse_timeout};
 use inbound::{Inbound, InputState};
 use raftkv_api::{CapacityLimit, ErrorCode};
-use raftkv_base::guard::asserting;
 use raftkv_etcd::{Call, CallError, CallProgress, CallShape, Code, Method};
 use raftkv_http2::HeaderBlock;
 use raftkv_net::{LACKS_MEMORY, UploadClass};
@@ -172,7 +171,7 @@ impl GrpcStream {
             CallProgress::Waits => {}
             CallProgress::Pauses => run.must_pause = true,
             CallProgress::Ended(end) => {
-                debug_assert!(self.is_running() || !asserting(), "stream {} gets a second status", run.id);
+                raftkv_base::assert_rule!(self.is_running(), "stream {} gets a second status", run.id);
                 if let Some(meter) = self.meter.take() {
                     meter.end(&end, run.node.context);
                 }
@@ -185,8 +184,8 @@ impl GrpcStream {
             run.http2.consume(run.id, self.inbound.take_passed_bytes());
         }
         let sent_bytes = self.call.output().len() - unsent_bytes;
-        debug_assert!(
-            sent_bytes == 0 || !(must_wait || self.response == Response::Complete) || !asserting(),
+        raftkv_base::assert_rule!(
+            sent_bytes == 0 || !(must_wait || self.response == Response::Complete),
             "stream {} writes {sent_bytes} bytes under backpressure or after its trailers",
             run.id
         );

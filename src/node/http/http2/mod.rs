@@ -40,7 +40,6 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use raftkv_api::{CloseReason, ReplyResult};
-use raftkv_base::guard::asserting;
 use raftkv_base::{Moment, lowered};
 use raftkv_http2::{Broken, Connection, Http2Settings, StreamId};
 use raftkv_interthread::client_shares::ClientActivity;
@@ -355,8 +354,8 @@ impl MultiplexedProtocol for Http2Connection {
         self.site.shared.memory.reserved_bytes.replace(&mut self.reserved_bytes, 0);
         self.site.wide_window_bytes.replace(&mut self.windows.offered_bytes, 0);
         self.cancel_closed(context);
-        debug_assert!(
-            (self.streams.held_bytes() == 0 && !self.streams.has_long_lived()) || !asserting(),
+        raftkv_base::assert_rule!(
+            (self.streams.held_bytes() == 0 && !self.streams.has_long_lived()),
             "a closed connection counts streams with {} bytes",
             self.streams.held_bytes()
         );

@@ -14,7 +14,6 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use raftkv_api::ReplyResult;
-use raftkv_base::guard::asserting;
 use raftkv_base::{Moment, lowered};
 use raftkv_http2::{Header, HeaderBlock};
 use raftkv_wire::input;
@@ -74,7 +73,7 @@ struct PlainOutput {
 
 impl ResponseSink for PlainOutput {
     fn begin(&mut self, head: HttpResponse) {
-        debug_assert!(self.unsent_head.is_none() || !asserting(), "a response gets a second head");
+        raftkv_base::assert_rule!(self.unsent_head.is_none(), "a response gets a second head");
         self.unsent_head = Some(head);
     }
 
@@ -294,8 +293,8 @@ impl PlainStream {
                 run.must_pause = until <= run.node.context.port.unpaused_time() + PAUSE;
             }
             HttpProgress::Responds(mut response) => {
-                debug_assert!(
-                    (self.output.body.is_empty() && !self.exchange.is_streaming()) || !asserting(),
+                raftkv_base::assert_rule!(
+                    (self.output.body.is_empty() && !self.exchange.is_streaming()),
                     "stream {} gets a second response",
                     run.id
                 );

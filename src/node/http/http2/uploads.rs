@@ -13,7 +13,6 @@
 //! input fills the port's memory, only the oldest waiting upload of each connection stays, and the loop stops reading.
 
 use raftkv_api::{CapacityLimit, Error, ErrorCode};
-use raftkv_base::guard::asserting;
 use raftkv_base::lowered;
 use raftkv_http2::{Connection, StreamId};
 use raftkv_interthread::memory_shares::MODERATE_BYTES;
@@ -82,7 +81,7 @@ impl Uploads {
             return Ok(false);
         }
         if open_bytes < own.reserved_bytes {
-            debug_assert!(own.exists() || !asserting(), "stream {id} gets a wider window without admission");
+            raftkv_base::assert_rule!(own.exists(), "stream {id} gets a wider window without admission");
             // The margin lets a client pad its last frame, or show that its body exceeds the announced length.
             let margin_bytes = if own.reserved_bytes == upload.bytes { frame_bytes() } else { 0 };
             http2.open_window(id, own.reserved_bytes - upload.arrived_bytes + margin_bytes);
@@ -118,7 +117,7 @@ impl Uploads {
             context.port.memory.request_bytes += upload.bytes - upload.arrived_bytes;
         } else if has_turn && self.admitted.bytes == 0 {
             *own = AdmittedUpload { upload, reserved_bytes: 0 };
-            debug_assert!(self.incremental.is_none() || !asserting(), "stream {id} is a second incremental upload");
+            raftkv_base::assert_rule!(self.incremental.is_none(), "stream {id} is a second incremental upload");
             self.incremental = Some(id);
         } else if !is_oldest && context.port.memory.are_windows_full() {
             context.shared().refusals.count(CapacityLimit::Buffers);

@@ -256,6 +256,10 @@ impl OpenConnection {
             output.due.is_none_or(|(target, _)| output.written < target),
             "{id:?} keeps the deadline of written output: {output:?}"
         );
+        let arriving = self.as_ordered().and_then(|client| client.pipeline.incomplete_request());
+        if let (Some(arriving), Some((timed, _))) = (arriving, self.incomplete_request) {
+            assert_eq!(timed, arriving, "the deadline of {id:?} belongs to another request");
+        }
         let has_input = self.as_ordered().is_some_and(|client| !client.pipeline.input.bytes.is_empty());
         assert!(
             self.incomplete_request.is_none() || has_input,

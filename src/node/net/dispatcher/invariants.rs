@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 
-use raftkv_base::guard::asserting;
 use raftkv_interthread::events::{ConnectionId, Origin, ReplyAddress};
 
 use super::waiting::QueuedWork;
@@ -22,12 +21,12 @@ pub struct SentRequests(BTreeMap<(ReplyAddress, u64), Origin>);
 impl SentRequests {
     pub fn on_request(&mut self, origin: &Origin) {
         let earlier = self.0.insert((origin.address, origin.sequence), *origin);
-        debug_assert!(earlier.is_none() || !asserting(), "a request leaves twice: {origin:?}");
+        raftkv_base::assert_rule!(earlier.is_none(), "a request leaves twice: {origin:?}");
     }
 
     pub fn on_reply(&mut self, origin: &Origin) {
         let request = self.0.remove(&(origin.address, origin.sequence));
-        debug_assert!(request.is_some() || !asserting(), "a reply belongs to no open request: {origin:?}");
+        raftkv_base::assert_rule!(request.is_some(), "a reply belongs to no open request: {origin:?}");
     }
 
     pub fn origins(&self) -> impl Iterator<Item = &Origin> + Clone {

@@ -245,21 +245,14 @@ impl OrderedClient {
     /// Asserts that the connection sends each request to consensus once, and in order.
     fn check_send(&mut self, sequence: u64) {
         let is_in_order = Some(sequence) > self.last_sent || self.pipeline.requests.may_repeat(sequence);
-        debug_assert!(
-            is_in_order || !raftkv_base::guard::asserting(),
-            "request {sequence} leaves after request {:?}",
-            self.last_sent
-        );
+        raftkv_base::assert_rule!(is_in_order, "request {sequence} leaves after request {:?}", self.last_sent);
         self.last_sent = self.last_sent.max(Some(sequence));
     }
 
     /// Asserts that the loop may answer this read itself.
     pub(super) fn check_local_read(&self, read: &PendingRequest) {
         let overtakes = self.pipeline.requests.has_open_request_before(read.sequence);
-        debug_assert!(
-            !overtakes || !raftkv_base::guard::asserting(),
-            "a local read overtakes an earlier request: {read:?}"
-        );
+        raftkv_base::assert_rule!(!overtakes, "a local read overtakes an earlier request: {read:?}");
         debug_assert!(
             read.request.describe().is_short_read() && !read.is_interleaved,
             "only consensus may answer {read:?}"
@@ -281,6 +274,11 @@ impl OrderedClient {
         self.pipeline.input.check_invariants(!self.queue.is_empty());
         let order = self.read_order;
         assert!(!matches!(order, ReadOrder::InRounds(0) | ReadOrder::ViaConsensus(0)), "{id:?} is in {order:?}");
+        if let (ReadOrder::InRounds(_), Some(sent)) = (order, self.last_sent) {
+            let is_at_consensus =
+                self.pipeline.requests.is_dispatched(sent) && !self.pipeline.requests.may_repeat(sent);
+            assert!(!is_at_consensus, "the next round of {id:?} may overtake request {sent}");
+        }
         if let Some(poll) = self.waiting_poll {
             assert!(self.pipeline.requests.is_dispatched(poll), "the waiting poll {poll} of {id:?} is not in flight");
             assert!(self.has_polled, "{id:?} has the poll {poll}, but is no watcher");

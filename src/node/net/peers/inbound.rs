@@ -4,7 +4,7 @@
 //! all other decisions to [`Links`](super::links::Links).
 
 use raftkv_api::CloseReason;
-use raftkv_base::guard::{Guard, asserting, mutant};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::limits::FRAME_BYTES_MAX;
 use raftkv_interthread::events::{ConnectionId, Deliver};
 use raftkv_wire::Hello;
@@ -102,8 +102,8 @@ impl Peers {
                 Err(error) => Err(error),
             };
             let (from, instance) = (peer.from, peer.instance);
-            debug_assert!(
-                self.links.inbound_connection(from) == Some(id) || !asserting(),
+            raftkv_base::assert_rule!(
+                self.links.inbound_connection(from) == Some(id),
                 "a frame of a replaced connection of node {from} would follow newer frames"
             );
             match frame {

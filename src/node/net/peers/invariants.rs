@@ -20,7 +20,7 @@ impl Peers {
         let mut writing_links = 0;
         for (id, connection) in table.iter() {
             match &connection.role {
-                ConnectionRole::Peer(peer) => self.check_inbound(table, id, connection, peer),
+                ConnectionRole::Peer(peer) => self.check_inbound(id, connection, peer),
                 ConnectionRole::Dialed { peer, input } => {
                     assert!(input.len() <= 2 * HELLO_BYTES_MAX, "node {peer} has sent back {} bytes", input.len());
                     self.links.check_dialed(*peer, id, connection.transport.is_encrypted());
@@ -45,9 +45,8 @@ impl Peers {
         let mut readable_links = 0;
         for (id, connection) in table.iter().filter(|(_, connection)| connection.readable) {
             match &connection.role {
-                // A new inbound link may still be on a list for clients.
                 ConnectionRole::Peer(peer) => assert!(
-                    self.credit.is_waiting(id) || !table.is_idle(),
+                    self.credit.is_waiting(id) || connection.is_listed(),
                     "{id:?} from node {} has unread input, and is on no list",
                     peer.from
                 ),
@@ -73,7 +72,7 @@ impl Peers {
         }
     }
 
-    fn check_inbound(&self, table: &ConnectionTable, id: ConnectionId, connection: &OpenConnection, peer: &PeerInput) {
+    fn check_inbound(&self, id: ConnectionId, connection: &OpenConnection, peer: &PeerInput) {
         let from = peer.from;
         self.links.check_inbound(from, peer.instance, id);
         let frame_bytes = raftkv_wire::input::announced_bytes(&peer.input, FRAME_BYTES_MAX);
@@ -82,7 +81,7 @@ impl Peers {
             "a complete frame of {frame_bytes} bytes from node {from} is not delivered"
         );
         assert!(
-            !connection.may_write_more() || !table.is_idle(),
+            !connection.may_write_more() || connection.is_listed(),
             "{id:?} can write {} bytes to node {from}, and is on no list",
             peer.output.len()
         );

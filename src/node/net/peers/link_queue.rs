@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 
 use bytes::{Buf, BytesMut};
-use raftkv_base::guard::{Guard, asserting, mutant};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::lowered;
 use raftkv_raft::{Body, Message};
 
@@ -130,8 +130,8 @@ impl LinkQueue {
         while self.sending.len() < CHUNKS_AT_ONCE
             && let Some(chunk) = self.data.pop_front()
         {
-            debug_assert!(
-                self.data.is_empty() || chunk.len() >= lowered!("link_chunk_bytes", CHUNK_BYTES) || !asserting(),
+            raftkv_base::assert_rule!(
+                self.data.is_empty() || chunk.len() >= lowered!("link_chunk_bytes", CHUNK_BYTES),
                 "the newest data overtake {} older chunks",
                 self.data.len()
             );
@@ -149,7 +149,7 @@ impl LinkQueue {
             written -= chunk.len();
             self.sending.pop_front();
         }
-        debug_assert!(written == 0 || !asserting(), "{written} written bytes belong to no chunk");
+        raftkv_base::assert_rule!(written == 0, "{written} written bytes belong to no chunk");
     }
 }
 

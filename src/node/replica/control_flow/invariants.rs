@@ -11,7 +11,6 @@
 //! - Each request without a reply waits in exactly one component. `ledger` counts these requests.
 
 use raftkv_api::Request;
-use raftkv_base::guard::asserting;
 use raftkv_base::{Moment, Role};
 
 use super::Replica;
@@ -250,8 +249,8 @@ impl Replica {
         turn.ledger.take_replies(effects);
         if let Arrival::FromPeer(term) = arrival {
             let is_served = matches!(decision, Decision::Serve) && turn.cluster.leads_in(term);
-            debug_assert!(
-                is_served || !asserting(),
+            raftkv_base::assert_rule!(
+                is_served,
                 "{recipient:?} for term {term} gets {decision:?} in term {}",
                 turn.cluster.term()
             );
@@ -269,6 +268,6 @@ impl Replica {
     pub(super) fn check_all_replied(&mut self, effects: &mut Effects) {
         let ledger = &mut self.turn.ledger;
         ledger.take_replies(effects);
-        debug_assert!(ledger.open_count() == 0 || !asserting(), "the node stops without all replies: {ledger:?}");
+        raftkv_base::assert_rule!(ledger.open_count() == 0, "the node stops without all replies: {ledger:?}");
     }
 }

@@ -170,10 +170,7 @@ impl PendingReads {
         if readable.is_empty() {
             return waiting;
         }
-        debug_assert!(
-            turn.state.is_settled() || !raftkv_base::guard::asserting(),
-            "reads would see a partly applied entry"
-        );
+        raftkv_base::assert_rule!(turn.state.is_settled(), "reads would see a partly applied entry");
         let leader = turn.cluster.leader();
         let has_diverged = turn.cluster.raft().diverged().is_some();
         let mut clock = ReadClock { now: turn.now, time: &mut turn.time, keep_alives };

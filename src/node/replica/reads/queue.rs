@@ -154,6 +154,9 @@ impl<T> ConfirmationQueue<T> {
                 batch.deadline,
                 self.request_timeout + turn.ledger.paused(),
             );
+            for (recipient, _) in &batch.items {
+                turn.ledger.check_waiting(*recipient, batch.index_min);
+            }
         }
         if let Some((id, _)) = self.unconfirmed.last_key_value() {
             assert!(

@@ -279,9 +279,8 @@ impl Scripts {
         if self.running.is_empty() {
             return;
         }
-        debug_assert!(
-            self.running.iter().all(|(_, script)| script.commit <= turn.state.applied())
-                || !raftkv_base::guard::asserting(),
+        raftkv_base::assert_rule!(
+            self.running.iter().all(|(_, script)| script.commit <= turn.state.applied()),
             "a script would run on entry {}, before the commit index at its arrival: {:?}",
             turn.state.applied(),
             self.running

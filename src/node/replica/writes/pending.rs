@@ -170,10 +170,7 @@ impl PendingWrites {
                 results.next();
                 continue;
             };
-            debug_assert!(
-                write.term == id.term || !raftkv_base::guard::asserting(),
-                "{write:?} gets the results of {id:?}"
-            );
+            raftkv_base::assert_rule!(write.term == id.term, "{write:?} gets the results of {id:?}");
             if write.awaits_keys(view) {
                 let own_results = results.by_ref().take(write.length).collect();
                 self.revocations.hold(write, own_results, view);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use raftkv_api::CloseReason;
-use raftkv_base::guard::{Guard, asserting, mutant};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{InstanceId, Member, NodeId, is_dialable};
 use raftkv_interthread::cluster_events::ClusterEventKind;
 use raftkv_interthread::events::{ConnectionId, FromNet};
@@ -101,8 +101,8 @@ impl Links {
         if older.is_some() {
             self.maybe_leave_hung_process(io, &hello.from);
         }
-        debug_assert!(
-            self.inbound_connection(from) == older.as_ref().map(|(older, _)| *older) || !asserting(),
+        raftkv_base::assert_rule!(
+            self.inbound_connection(from) == older.as_ref().map(|(older, _)| *older),
             "the older connection of node {from} would stay open"
         );
         io.accept(id, &hello.from, encoded(&self.me.welcome()));

@@ -8,7 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use bytes::Bytes;
 use raftkv_api::{CloseReason, sentences};
-use raftkv_base::guard::{Guard, asserting, mutant};
+use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{LogIndex, Member, NodeId, NodeOption, is_dialable, is_same_address};
 use raftkv_interthread::events::FromNet;
 use raftkv_wire::{BadFrame, Hello, HelloReply, Identity};
@@ -140,7 +140,7 @@ impl Links {
             };
             return self.lose_link(io, peer, CloseReason::NotAPeer, &why);
         }
-        debug_assert!(link.connection().is_none() || !asserting(), "node {peer} is dialed while its link is open");
+        raftkv_base::assert_rule!(link.connection().is_none(), "node {peer} is dialed while its link is open");
         link.dial += 1;
         link.state = LinkState::Resolving;
         link.dialed_address = link.addresses.next().clone();
@@ -240,7 +240,7 @@ impl Links {
     pub fn on_connected(&mut self, io: &mut impl LinkIo, peer: NodeId, is_encrypted: bool) {
         let Some(link) = self.links.get_mut(&peer) else { return };
         let LinkState::Connecting { connection, .. } = link.state else { return };
-        debug_assert!(link.queue.is_empty() || !asserting(), "a frame for node {peer} would precede the hello");
+        raftkv_base::assert_rule!(link.queue.is_empty(), "a frame for node {peer} would precede the hello");
         self.attempt.number += 1;
         let expects_directory = self.me.expects_directory(peer, &link.dialed_address);
         let hello = Hello { expects_directory, attempt: Some(self.attempt), ..self.me.hello(peer) };

@@ -4,7 +4,6 @@
 use std::collections::VecDeque;
 
 use raftkv_api::{IfNotLeading, Request};
-use raftkv_base::guard::asserting;
 
 use super::accounting::BytesInFlight;
 use super::deferred_read::DeferredRead;
@@ -122,8 +121,8 @@ impl RequestQueue {
             _ => OrderClass::from_request(request, *if_not_leading),
         };
         let sequence = self.first_sequence + self.next_to_dispatch as u64;
-        debug_assert!(
-            class != OrderClass::Login || self.next_to_dispatch == 0 || !asserting(),
+        raftkv_base::assert_rule!(
+            class != OrderClass::Login || self.next_to_dispatch == 0,
             "the login {sequence} overtakes request {}",
             self.first_sequence
         );
@@ -132,8 +131,8 @@ impl RequestQueue {
         while history.pop_front_if(has_ended).is_some() {}
         while history.pop_back_if(has_ended).is_some() {}
         if let Some((earlier, earlier_class)) = history.back() {
-            debug_assert!(
-                (*earlier < sequence && class.may_follow(*earlier_class)) || !asserting(),
+            raftkv_base::assert_rule!(
+                (*earlier < sequence && class.may_follow(*earlier_class)),
                 "request {sequence}, a {class:?}, is released while request {earlier}, a {earlier_class:?}, is in flight"
             );
         }

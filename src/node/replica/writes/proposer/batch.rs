@@ -129,8 +129,8 @@ impl WriteBatch<'_> {
                 Ok(proposed) => {
                     #[cfg(any(test, feature = "mutants"))]
                     for proposal in in_entry {
-                        debug_assert!(
-                            proposal.term() == proposed.term || !raftkv_base::guard::asserting(),
+                        raftkv_base::assert_rule!(
+                            proposal.term() == proposed.term,
                             "{proposal:?} enters the log in term {}",
                             proposed.term
                         );
