@@ -95,7 +95,7 @@ fn converse(said: &[u8], choose: &mut dyn FnMut(Choice, usize) -> usize) -> Hear
             let PendingRequest { sequence, request, admitted, .. } = asked.remove(choose(Choice::Answer, asked.len()));
             assert_eq!(request.check(), Ok(()), "the pipeline lets only valid requests pass");
             admission.release(admitted as usize);
-            pipeline.requests.on_reply(sequence, answer(&request), &mut admission);
+            pipeline.on_reply(sequence, answer(&request), &mut admission);
         } else if pipeline.wants_input() && !unsaid.is_empty() {
             let (now, later) = unsaid.split_at(choose(Choice::Bytes, unsaid.len()));
             pipeline.on_bytes(now);

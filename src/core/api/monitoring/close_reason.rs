@@ -49,4 +49,6 @@ reasons! {
     MessagesLost = "the subscriber would miss messages";
     PrefixChanged = "the prefix for Redis has changed while requests were open";
     Dismissed = "this node is removed, or has no leader";
+    /// Later requests could overtake the script.
+    ScriptInDoubt = "the outcome of a script is unknown";
 }

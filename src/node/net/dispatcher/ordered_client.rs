@@ -152,7 +152,7 @@ impl OrderedClient {
         if self.waiting_poll.take_if(|waiting| *waiting == sequence).is_some() {
             admission.end_wait();
         }
-        self.pipeline.requests.on_reply(sequence, reply, admission);
+        self.pipeline.on_reply(sequence, reply, admission);
     }
 
     /// Reacts to a request that has failed with `code`. If this node can't serve, it *drains* the connection: the node

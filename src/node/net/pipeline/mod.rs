@@ -73,7 +73,7 @@ pub enum OtherSide {
 ///
 /// 1. While [`Self::wants_input`] is true, pass the socket's bytes to [`Self::on_bytes`].
 /// 2. Call [`Self::decode_and_dispatch`], and submit the released requests.
-/// 3. Pass each reply to [`RequestQueue::on_reply`], and repeat step 2, which encodes the reply.
+/// 3. Pass each reply to [`RequestPipeline::on_reply`], and repeat step 2, which encodes the reply.
 /// 4. Write [`RequestQueue::output`] to the socket, and call [`Self::shrink_buffers`].
 #[derive(Debug)]
 pub struct RequestPipeline {
@@ -237,6 +237,21 @@ impl RequestPipeline {
             self.ask_for_prefixes_if_due(admission, pending);
         }
         Ok(OtherSide::Client)
+    }
+
+    /// Stores the reply to the [`PendingRequest`] with this `sequence`.
+    ///
+    /// A script with an unknown outcome may still wait at the leader, where later writes would overtake it. So it ends the connection.
+    #[inline]
+    pub fn on_reply(&mut self, sequence: u64, reply: Reply, admission: &mut Admission) {
+        let is_unknown = reply.result.as_ref().is_err_and(|error| error.code == ErrorCode::OutcomeUnknown);
+        let is_script_in_doubt = is_unknown && self.requests.has_script_in_flight();
+        self.requests.on_reply(sequence, reply, admission);
+        if is_script_in_doubt {
+            let message = "an earlier script of this connection may still take effect; try again on a new connection";
+            self.requests.refuse_waiting(&Error::new(ErrorCode::Busy, message), admission);
+            self.begin_close(CloseReason::ScriptInDoubt);
+        }
     }
 
     /// Writes a Pub/Sub message to a subscriber, after the replies to all earlier requests.

@@ -75,6 +75,10 @@ impl RequestsInFlight {
         self.reads
     }
 
+    pub fn has_script(&self) -> bool {
+        self.writes > 0 && self.last_write == WriteOrder::Script
+    }
+
     /// Whether this write may be in flight together with the earlier requests.
     #[inline(always)]
     pub fn admits_write(&self, write: &Request) -> bool {
@@ -132,7 +136,7 @@ impl RequestsInFlight {
     pub fn check_invariants(&self, reads: usize, writes: usize, has_script_pipeline: bool) {
         assert_eq!((self.reads, self.writes), (reads, writes), "the reads and the writes in flight");
         assert!(reads == 0 || writes == 0, "reads and writes are in flight together: {self:?}");
-        let has_script = writes > 0 && self.last_write == WriteOrder::Script;
+        let has_script = self.has_script();
         assert!(!has_script || writes == 1, "a script is in flight with other writes: {self:?}");
         assert!(has_script || !has_script_pipeline, "a script pipeline is open without its request: {self:?}");
     }

@@ -9,7 +9,7 @@
 //! The connection's event loop runs this code. The code does no I/O and reads no clock.
 
 use bytes::BytesMut;
-use raftkv_api::{ErrorCode, Outcome, Reply};
+use raftkv_api::{Error, ErrorCode, Outcome, Reply};
 use raftkv_base::limits::SMALL_CLIENT_BYTES;
 use raftkv_base::lowered;
 use raftkv_interthread::events::reply_cost_bytes;
@@ -27,7 +27,7 @@ fn is_watch_page(reply: &Reply) -> bool {
 impl RequestQueue {
     /// Stores the reply to the [`PendingRequest`](super::PendingRequest) with this `sequence`. Under memory pressure, a
     /// read with a large reply waits. If it can't wait, and the pressure is critical, it gets `busy`.
-    pub fn on_reply(&mut self, sequence: u64, mut reply: Reply, admission: &mut Admission) {
+    pub(crate) fn on_reply(&mut self, sequence: u64, mut reply: Reply, admission: &mut Admission) {
         self.user.leave_home(&mut reply);
         let index = sequence.checked_sub(self.first_sequence).and_then(|index| usize::try_from(index).ok());
         if self.scripts.is_in_flight()
@@ -92,6 +92,28 @@ impl RequestQueue {
             self.in_flight.end_write();
         } else if !is_in_parts {
             self.in_flight.end_read();
+        }
+    }
+
+    /// Stores the reply to the request in slot `index`, which the queue has not released.
+    pub(super) fn reply_to_waiting(&mut self, index: usize, reply: Reply, admission: &mut Admission) {
+        let (slot, cost_bytes) = (&mut self.slots[index], reply_cost_bytes(&reply));
+        let replied = RequestState::Replied { reply, cost_bytes };
+        let RequestState::Waiting { request, .. } = std::mem::replace(&mut slot.state, replied) else {
+            unreachable!("the request in slot {index} is released");
+        };
+        self.held_bytes = self.held_bytes + cost_bytes - request.describe().memory_bytes();
+        self.held_reply_bytes += cost_bytes;
+        admission.release(std::mem::take(&mut slot.admitted).into());
+    }
+
+    /// Answers all requests that the queue has not released.
+    #[cold]
+    pub(crate) fn refuse_waiting(&mut self, error: &Error, admission: &mut Admission) {
+        for index in self.next_to_dispatch..self.slots.len() {
+            if let RequestState::Waiting { .. } = self.slots[index].state {
+                self.reply_to_waiting(index, Reply { result: Err(error.clone()), leader: None }, admission);
+            }
         }
     }
 

@@ -11,7 +11,6 @@ use std::sync::Arc;
 use raftkv_api::redis::{PIPELINED_SCRIPTS_MAX, ScriptForm};
 use raftkv_api::{Error, Outcome, Reply, Request};
 use raftkv_base::limits::SMALL_CLIENT_BYTES;
-use raftkv_interthread::events::reply_cost_bytes;
 
 use super::RequestState;
 use crate::{Admission, PendingRequest, RequestQueue};
@@ -40,6 +39,10 @@ impl ScriptPipelines {
 }
 
 impl RequestQueue {
+    pub(crate) fn has_script_in_flight(&self) -> bool {
+        self.in_flight.has_script()
+    }
+
     /// Adds the scripts of the next slots to the script that the queue has just released.
     #[inline(never)]
     pub(super) fn add_later_scripts(&mut self, released: &mut PendingRequest) {
@@ -82,16 +85,8 @@ impl RequestQueue {
         self.scripts.scripts_max = (2 * results.len()).max(least).min(PIPELINED_SCRIPTS_MAX);
         let mut results = results.into_iter();
         reply.result = results.next().expect("each arm has a result");
-        for (slot, result) in self.slots.range_mut(first + 1..).zip(results) {
-            let reply = Reply { result, leader: reply.leader.clone() };
-            let cost_bytes = reply_cost_bytes(&reply);
-            let replied = RequestState::Replied { reply, cost_bytes };
-            let RequestState::Waiting { request, .. } = std::mem::replace(&mut slot.state, replied) else {
-                unreachable!("no request is dispatched behind a script");
-            };
-            self.held_bytes = self.held_bytes + cost_bytes - request.describe().memory_bytes();
-            self.held_reply_bytes += cost_bytes;
-            admission.release(std::mem::take(&mut slot.admitted).into());
+        for (index, result) in (first + 1..).zip(results) {
+            self.reply_to_waiting(index, Reply { result, leader: reply.leader.clone() }, admission);
         }
     }
 }

@@ -105,7 +105,7 @@ impl Talk {
     fn reply(&mut self, index: usize, reply: Reply) {
         let pending = self.pending.remove(index);
         self.admission.release(pending.admitted as usize);
-        self.pipeline.requests.on_reply(pending.sequence, reply, &mut self.admission);
+        self.pipeline.on_reply(pending.sequence, reply, &mut self.admission);
         self.advance();
     }
 
@@ -614,7 +614,7 @@ fn pipelining_changes_nothing_that_a_client_can_see() {
                 1 if !replies.is_empty() => {
                     let (sequence, admitted, reply) = replies.remove(random.below(replies.len() as u64) as usize);
                     piped.admission.release(admitted);
-                    piped.pipeline.requests.on_reply(sequence, reply, &mut piped.admission);
+                    piped.pipeline.on_reply(sequence, reply, &mut piped.admission);
                     piped.advance();
                 }
                 _ => heard += &piped.hears(),

@@ -150,6 +150,18 @@ fn an_error_for_a_pipeline_holds_for_each_of_its_scripts() {
 }
 
 #[test]
+fn no_request_follows_a_script_whose_outcome_is_unknown() {
+    let set = "*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\n1\r\n";
+    let mut talk = scripting(PIPELINES_LEVEL);
+    talk.says(eval("s") + &set.repeat(2)).reply(0, Reply::refused(ErrorCode::OutcomeUnknown, "late", None));
+    assert_eq!(talk.says(set).asks(), [""; 0]);
+    let heard = talk.hears();
+    assert_eq!(["outcome_unknown", "on a new connection"].map(|text| heard.matches(text).count()), [1, 2], "{heard}");
+    assert_eq!(talk.pipeline.finished(), Some(CloseReason::ScriptInDoubt));
+    assert_eq!((talk.admission.requests(), talk.pipeline.requests.held_bytes()), (0, 0));
+}
+
+#[test]
 fn an_older_cluster_gets_one_script_at_a_time() {
     assert_eq!(scripting(PIPELINES_LEVEL - 1).says(eval("s").repeat(3)).scripts(), [1]);
 }
