@@ -344,12 +344,12 @@ pub fn after_login(login: HeaderLogin, handled: Handled) -> Handled {
         {
             handled
         }
-        // The revision is of no interest. After this read, the node has the rules that the leader had when the request came.
-        HeaderLogin::IfInEffect(credentials) => ask(Request::for_revision(), |answer, site| {
+        HeaderLogin::IfInEffect(credentials) => ask(ask_for_prefixes(), |answer, site| {
+            let confirmed = check_users_confirmed(&site.shared, answer);
             if !site.shared.served.access().ignores_logins() {
                 return log_in(credentials, handled);
             }
-            check_users_confirmed(&site.shared, answer)?;
+            confirmed?;
             handled
         }),
     }

@@ -9,13 +9,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftkv_api::access::{Identity, Need, Needs, Permission, Privilege, Right, Secret, TOKEN_STEM};
-use raftkv_api::{ErrorCode, Instruction, KeyRange, Request};
+use raftkv_api::{Error, ErrorCode, Instruction, KeyRange, Request};
 use raftkv_base::Revision;
+use raftkv_interthread::users::starting::ask_for_prefixes;
 
 use crate::host::CallHost;
-use crate::state::request_confirmation;
 use crate::status::{CallError, Code};
-use crate::step::{CallIo, Context, Continuation, StepResult, ask, run_routine};
+use crate::step::{CallIo, Context, Continuation, HandlerStep, StepResult, ask, run_routine};
 use crate::watch;
 
 /// The rights that one read of the node's own state needs. The handler must read only the data that it names here.
@@ -81,14 +81,20 @@ pub(crate) fn identify(token_use: TokenUse, cx: &mut Context<'_>, then: impl Con
         return on_unknown_token(token_use, cx, then);
     }
     // Another node may have signed the token for a new user that this node does not know yet. Catch up, and look again.
-    request_confirmation(move |answer, cx| {
+    confirm_users(move |confirmed, cx| {
         cx.call.identity = user_of(&token, token_use, cx);
         if cx.call.identity.is_some() {
             return then((), cx);
         }
-        cx.node.check_users_confirmed(answer)?;
+        confirmed?;
         on_unknown_token(token_use, cx, then)
     })
+}
+
+/// Lets this node catch up. `then` learns whether the node has applied every acknowledged change of users and roles.
+pub(crate) fn confirm_users(then: impl Continuation<Result<(), Error>>) -> StepResult {
+    let check = |answer, cx: &mut Context<'_>| then(cx.node.check_users_confirmed(answer), cx);
+    Ok(HandlerStep::AskAsNode(ask_for_prefixes(), Box::new(check)))
 }
 
 fn user_of(token: &Secret, token_use: TokenUse, cx: &mut Context<'_>) -> Option<Arc<Identity>> {

@@ -15,11 +15,11 @@ use raftkv_api::{ErrorCode, Instruction, InstructionResult, KeyRange, Outcome, R
 use raftkv_base::Moment;
 use raftkv_interthread::users::login_gate::CLOSED_GATE_BIT;
 
+use crate::access::confirm_users;
 use crate::messages::authpb;
 use crate::messages::etcdserverpb::*;
 use crate::methods::take_request;
 use crate::range::key_range;
-use crate::state::request_confirmation;
 use crate::status::{CallError, Code};
 use crate::step::{Context, Continuation, ReplyResult, StepResult, WakeOn, ask, run_routine, wait};
 
@@ -53,8 +53,8 @@ impl From<AccessRefusal> for CallError {
 
 /// Calls `then` when this node has applied every acknowledged change of users and roles.
 fn await_latest_users(then: impl Continuation<()>) -> StepResult {
-    request_confirmation(|answer, cx| {
-        cx.node.check_users_confirmed(answer)?;
+    confirm_users(|confirmed, cx| {
+        confirmed?;
         then((), cx)
     })
 }

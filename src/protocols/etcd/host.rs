@@ -166,8 +166,7 @@ pub trait CallHost {
     fn user_of_token(&mut self, token: &Secret) -> TokenUser;
     /// The user that the connection's certificate names.
     fn certified_user(&mut self) -> Option<Arc<Identity>>;
-    /// Takes the `reply` to a linearizable read. Succeeds if this node's users and roles are up to date. They must
-    /// include every change that was acknowledged before that read.
+    /// See [`raftkv_interthread::users::check_users_confirmed`].
     fn check_users_confirmed(&self, reply: ReplyResult) -> Result<(), Error>;
     /// The connection's certificate may name a new user, and this node may not have applied that user's creation yet.
     /// In that case, this method returns an error that tells the client to try again.

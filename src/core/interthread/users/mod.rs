@@ -15,7 +15,7 @@ pub mod unverified_peers;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use raftkv_api::access::{AccessMode, Identity};
+use raftkv_api::access::{AccessMode, AccessReport, Identity};
 use raftkv_api::{Error, ErrorCode, ReplyResult};
 
 use super::SharedState;
@@ -27,7 +27,7 @@ pub enum UsersState {
     Incomplete,
     /// The node has caught up, but can't reach a leader now.
     Unconfirmable,
-    /// After a confirmed read, the node has each acknowledged change.
+    /// The node can catch up by a confirmed read.
     Confirmable,
 }
 
@@ -54,15 +54,17 @@ pub fn may_lack_users() -> Error {
     Error::new(ErrorCode::NoLeader, message)
 }
 
-/// Succeeds if the node has each change of the users that was acknowledged before the read with this `reply`.
+/// Takes the `reply` to [`starting::ask_for_prefixes`]. Succeeds if the node has each change of the users that was acknowledged before
+/// that read. The leader may have answered in this node's place, so only the count of changes proves that.
 pub fn check_users_confirmed(shared: &SharedState, reply: ReplyResult) -> Result<(), Error> {
-    match reply {
-        Err(error) if error.code != ErrorCode::LoginRequired => Err(error),
-        // The leader has refused the read, by rules that this node lacks.
-        Err(_) if shared.served.access_mode() != AccessMode::On => Err(may_lack_users()),
-        _ if shared.status.users_state.get() == UsersState::Incomplete => Err(may_lack_users()),
-        _ => Ok(()),
-    }
+    let outcome =
+        reply.map_err(|error| if error.code == ErrorCode::LoginRequired { may_lack_users() } else { error })?;
+    let has_all_changes = matches!(
+        starting::report_in(&outcome),
+        Some(AccessReport::Status(status)) if status.changes <= shared.served.access().changes()
+    );
+    let is_complete = shared.status.users_state.get() != UsersState::Incomplete;
+    if has_all_changes && is_complete { Ok(()) } else { Err(may_lack_users()) }
 }
 
 /// The verified certificate of a client for which the node has found no user.

@@ -64,14 +64,18 @@ pub fn check_prefixes_known(shared: &SharedState, answer: &ReplyResult) -> Resul
     }
 }
 
+pub(super) fn report_in(outcome: &Outcome) -> Option<&AccessReport> {
+    let Outcome::Routine(result) = outcome else { return None };
+    let InstructionResult::Access(report) = &result.returned else { return None };
+    Some(report)
+}
+
 /// Whether this node's state would give the same report as the leader's. The count of changes covers the users and the prefix.
 fn matches_own_state(shared: &SharedState, outcome: &Outcome) -> bool {
-    let Outcome::Routine(result) = outcome else { return false };
-    let InstructionResult::Access(report) = &result.returned else { return false };
     let access = shared.served.access();
-    match &**report {
-        AccessReport::Status(status) => status.changes == access.changes(),
-        AccessReport::RedisPrefix(prefix) => prefix == access.redis_prefix(),
+    match report_in(outcome) {
+        Some(AccessReport::Status(status)) => status.changes == access.changes(),
+        Some(AccessReport::RedisPrefix(prefix)) => prefix == access.redis_prefix(),
         _ => false,
     }
 }

@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
-use raftkv_api::access::{AccessChange, AccessMode, Caller, NewUser, Secret};
-use raftkv_api::{Command, CommandKind, Envelope, Instruction, Routine, Watch, WatchPoll, WriteId};
+use raftkv_api::access::{AccessChange, AccessMode, AccessReport, AccessStatus, Caller, NewUser, Secret};
+use raftkv_api::{
+    Command, CommandKind, Envelope, Instruction, InstructionResult, Routine, RoutineResult, Watch, WatchPoll, WriteId,
+};
 use raftkv_base::{Entry, HardState, SessionId};
 use raftkv_interthread::events::Requester;
 use raftkv_interthread::users::check_users_confirmed;
@@ -324,13 +326,30 @@ fn a_new_leader_that_has_not_applied_the_first_user_hands_over_for_nobody() {
     assert_eq!(codes(&rig.ask(Request::Transfer { to: Some(node(2)) })), [Some(ErrorCode::Busy)]);
 }
 
+fn status_with(changes: u64) -> Outcome {
+    let returned =
+        InstructionResult::Access(AccessReport::Status(AccessStatus { mode: AccessMode::On, changes }).into());
+    let revision = Revision(1);
+    Outcome::Routine(RoutineResult { began: revision, revision, oldest: revision, returned }.into())
+}
+
+#[test]
+fn a_follower_doubts_its_users_if_the_leader_has_counted_more_changes() {
+    let mut rig = Rig::start(0);
+    rig.follow();
+    rig.append(2, 2, (1, 1), history().into_iter().take(1).collect(), 2);
+    rig.tick();
+    let of_leader = status_with(rig.shared.served.access().changes() + 1);
+    assert_eq!(check_users_confirmed(&rig.shared, Ok(of_leader)).unwrap_err().code, ErrorCode::NoLeader);
+}
+
 #[test]
 fn a_follower_doubts_its_users_as_soon_as_it_forwards_its_reads() {
     let mut rig = Rig::start(0);
     rig.follow();
     rig.append(2, 2, (1, 1), history().into_iter().take(1).collect(), 2);
     rig.tick();
-    let confirmation = Outcome::Value { revision: Revision(1), found: None };
+    let confirmation = status_with(rig.shared.served.access().changes());
     assert_eq!(check_users_confirmed(&rig.shared, Ok(confirmation.clone())), Ok(()));
     rig.receive(2, 2, Body::LogDropped { start: LogIndex(9) });
     rig.ask_with(Request::for_revision(), IfNotLeading::Read);
