@@ -170,7 +170,7 @@ impl HttpConnection {
 
     fn respond(&mut self, response: HttpResponse, out: &mut BytesMut, port: &PortState) {
         raftkv_base::assert_rule!(
-            (self.state == HttpState::Answering && !self.exchange.is_streaming()),
+            self.state == HttpState::Answering && !self.exchange.is_streaming(),
             "request {} gets a second response",
             self.call
         );

@@ -148,7 +148,7 @@ impl HttpExchange {
         node: &mut EtcdNode<'_, '_>,
     ) -> HttpProgress {
         raftkv_base::assert_rule!(
-            (matches!(self.state, ExchangeState::Idle) && !self.is_streaming),
+            matches!(self.state, ExchangeState::Idle) && !self.is_streaming,
             "a request begins before the previous answer is complete"
         );
         let context = &mut *node.context;

@@ -355,7 +355,7 @@ impl MultiplexedProtocol for Http2Connection {
         self.site.wide_window_bytes.replace(&mut self.windows.offered_bytes, 0);
         self.cancel_closed(context);
         raftkv_base::assert_rule!(
-            (self.streams.held_bytes() == 0 && !self.streams.has_long_lived()),
+            self.streams.held_bytes() == 0 && !self.streams.has_long_lived(),
             "a closed connection counts streams with {} bytes",
             self.streams.held_bytes()
         );

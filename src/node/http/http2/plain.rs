@@ -294,7 +294,7 @@ impl PlainStream {
             }
             HttpProgress::Responds(mut response) => {
                 raftkv_base::assert_rule!(
-                    (self.output.body.is_empty() && !self.exchange.is_streaming()),
+                    self.output.body.is_empty() && !self.exchange.is_streaming(),
                     "stream {} gets a second response",
                     run.id
                 );

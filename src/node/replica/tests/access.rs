@@ -326,6 +326,14 @@ fn a_new_leader_that_has_not_applied_the_first_user_hands_over_for_nobody() {
     assert_eq!(codes(&rig.ask(Request::Transfer { to: Some(node(2)) })), [Some(ErrorCode::Busy)]);
 }
 
+fn follower_with_users() -> Rig {
+    let mut rig = Rig::start(0);
+    rig.follow();
+    rig.append(2, 2, (1, 1), history().into_iter().take(1).collect(), 2);
+    rig.tick();
+    rig
+}
+
 fn status_with(changes: u64) -> Outcome {
     let returned =
         InstructionResult::Access(AccessReport::Status(AccessStatus { mode: AccessMode::On, changes }).into());
@@ -335,20 +343,14 @@ fn status_with(changes: u64) -> Outcome {
 
 #[test]
 fn a_follower_doubts_its_users_if_the_leader_has_counted_more_changes() {
-    let mut rig = Rig::start(0);
-    rig.follow();
-    rig.append(2, 2, (1, 1), history().into_iter().take(1).collect(), 2);
-    rig.tick();
+    let rig = follower_with_users();
     let of_leader = status_with(rig.shared.served.access().changes() + 1);
     assert_eq!(check_users_confirmed(&rig.shared, Ok(of_leader)).unwrap_err().code, ErrorCode::NoLeader);
 }
 
 #[test]
 fn a_follower_doubts_its_users_as_soon_as_it_forwards_its_reads() {
-    let mut rig = Rig::start(0);
-    rig.follow();
-    rig.append(2, 2, (1, 1), history().into_iter().take(1).collect(), 2);
-    rig.tick();
+    let mut rig = follower_with_users();
     let confirmation = status_with(rig.shared.served.access().changes());
     assert_eq!(check_users_confirmed(&rig.shared, Ok(confirmation.clone())), Ok(()));
     rig.receive(2, 2, Body::LogDropped { start: LogIndex(9) });

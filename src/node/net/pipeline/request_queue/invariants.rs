@@ -132,7 +132,7 @@ impl RequestQueue {
         while history.pop_back_if(has_ended).is_some() {}
         if let Some((earlier, earlier_class)) = history.back() {
             raftkv_base::assert_rule!(
-                (*earlier < sequence && class.may_follow(*earlier_class)),
+                *earlier < sequence && class.may_follow(*earlier_class),
                 "request {sequence}, a {class:?}, is released while request {earlier}, a {earlier_class:?}, is in flight"
             );
         }
