@@ -90,8 +90,8 @@ pub struct AssembledCore {
     pub consensus: Consensus,
     pub wal: WalWork,
     pub background: Background,
-    /// The caller must send this event to consensus. It reports damage that the start has found.
-    pub first_event: Option<ConsensusEvent>,
+    /// The caller must send these events to consensus before it runs. They report the memory, and damage that the start has found.
+    pub first_events: Vec<ConsensusEvent>,
 }
 
 pub fn assemble(
@@ -109,7 +109,7 @@ pub fn assemble(
         scrub_interval,
         snapshot_log_bytes_min,
         pace,
-        memory_watch,
+        mut memory_watch,
         stages,
         slow_threshold,
         facts,
@@ -124,8 +124,10 @@ pub fn assemble(
         .measured(stages.clone());
 
     let scrubber = Scrubber::new(scrub_interval, now).after(report.damaged.len());
-    let first_event = (!report.damaged.is_empty())
-        .then(|| ConsensusEvent::Scrubbed { status: scrubber.status(), beyond_repair: None });
+    let mut first_events = memory_watch.first_reports(now);
+    if !report.damaged.is_empty() {
+        first_events.push(ConsensusEvent::Scrubbed { status: scrubber.status(), beyond_repair: None });
+    }
     let reporter = Reporter::new(&data_dir, facts, now);
     let images = Images::numbered_after(Random::new(seed.rotate_left(16)).next() >> 1);
     let snapshotter = Snapshotter::new(snapshots, snapshot_log_bytes_min, pace);
@@ -136,7 +138,7 @@ pub fn assemble(
         .watching(memory_watch)
         .with_images_and_reporter(images, reporter);
 
-    AssembledCore { consensus, wal: WalWork::new(wal).measured(stages), background, first_event }
+    AssembledCore { consensus, wal: WalWork::new(wal).measured(stages), background, first_events }
 }
 
 fn build_replica(

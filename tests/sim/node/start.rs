@@ -96,7 +96,7 @@ impl World {
         let asks = self.nodes[at].joins && data_dir.cluster_id().is_none();
         let net = self.start_net(at, &data_dir, &log, &bootstrap);
         let settings = self.core_settings(at, &data_dir, bootstrap, memory_watch, seed);
-        let AssembledCore { consensus, wal, background, first_event } =
+        let AssembledCore { consensus, wal, background, first_events } =
             assemble(settings, data_dir, log, &net.shared, net.credit.clone(), now);
 
         let replica = consensus.replica();
@@ -119,7 +119,7 @@ impl World {
         self.nodes[at].process_state = ProcessState::Up(Box::new(running));
         self.nodes[at].history.origin = StateOrigin::Start;
         self.check_history(at)?;
-        if let Some(event) = first_event {
+        for event in first_events {
             self.tell_consensus(at, event);
         }
         // Before its first sleep, the wal asks for another segment.

@@ -171,12 +171,12 @@ impl OpenedCore {
             slow_threshold: more.slow_threshold,
             facts: [network, settings_of(&tuning, &more)].concat(),
         };
-        let AssembledCore { consensus, wal, background, first_event } =
+        let AssembledCore { consensus, wal, background, first_events } =
             assemble(settings, data_dir, log, &shared, peer_credit, raftkv_clock::now());
         let (to_wal, wal_inbox) = inbox(wakes.spin());
         let (to_background, background_inbox) = inbox(Spin::OFF);
         let (shutdown, ended) = ShutdownHandle::new();
-        if let Some(event) = first_event {
+        for event in first_events {
             to_consensus.send(event);
         }
         let outbox = |on_role_change| Channels {

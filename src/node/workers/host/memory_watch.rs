@@ -86,18 +86,26 @@ impl MemoryWatch {
         self.told.is_some_and(MemoryUse::is_tight)
     }
 
+    /// The limits and a first sample. Consensus needs both before it replays the log, and a slow disk can delay the first step.
+    pub fn first_reports(&mut self, now: Moment) -> Vec<ConsensusEvent> {
+        let mut reports = self.limit_reports(now);
+        allocator::purge();
+        reports.extend(self.sample().map(ConsensusEvent::Memory));
+        reports
+    }
+
     /// The caller samples the disk at the same times, so its free space affects the next interval.
     pub fn step(&mut self, now: Moment, disk_free_bytes: Option<u64>, outbox: &mut impl EventSink) {
         self.due_at = now + MEMORY_CHECK_INTERVAL;
-        self.report_limits(now, outbox);
+        for report in self.limit_reports(now) {
+            outbox.to_consensus(report);
+        }
         // Purges at each sample cost a flood of large values a third more processor time, so they wait until the memory is tight.
         if self.is_short() || (self.is_scarce && self.is_tight()) || now >= self.purge_at {
             self.purge_at = now + PURGE_INTERVAL;
             allocator::purge();
         }
-        let resident = self.budget.as_ref().map_or_else(resident, |budget| budget.gauge().resident_bytes());
-        let (Some(limit), Some(resident)) = (self.limit, resident) else { return };
-        let memory = MemoryUse { resident, limit };
+        let Some(memory @ MemoryUse { resident, limit }) = self.sample() else { return };
         if self.told.replace(memory).is_some_and(|last| last.resident.abs_diff(resident) > CALM_CHANGE_BYTES) {
             self.calm_at = now + CALM_TIME;
         }
@@ -116,21 +124,30 @@ impl MemoryWatch {
         outbox.to_consensus(ConsensusEvent::Memory(memory));
     }
 
-    fn report_limits(&mut self, now: Moment, outbox: &mut impl EventSink) {
-        let Some(budget) = &self.budget else { return };
+    fn sample(&self) -> Option<MemoryUse> {
+        let resident = self.budget.as_ref().map_or_else(resident, |budget| budget.gauge().resident_bytes());
+        Some(MemoryUse { resident: resident?, limit: self.limit? })
+    }
+
+    /// The limits that consensus does not know yet.
+    fn limit_reports(&mut self, now: Moment) -> Vec<ConsensusEvent> {
+        let Some(budget) = &self.budget else { return Vec::new() };
         // The memory may have risen since the load at the start. Consensus must see that rise, to refill the history.
-        if let Some(limits) = budget.of_load().filter(|_| self.told_limits.is_none()) {
-            outbox.to_consensus(ConsensusEvent::MemoryLimits(limits));
+        let of_load = budget.of_load().filter(|_| self.told_limits.is_none());
+        let changed = budget.gauge().current(now).filter(|limits| self.told_limits != Some(*limits));
+        if let Some(limits) = changed {
+            self.on_limits_changed(limits);
         }
-        let current = budget.gauge().current(now);
-        let Some(limits) = current.filter(|limits| self.told_limits != Some(*limits)) else { return };
+        of_load.into_iter().chain(changed).map(ConsensusEvent::MemoryLimits).collect()
+    }
+
+    fn on_limits_changed(&mut self, limits: MemoryLimits) {
         if let Some(before) = self.limit.filter(|before| *before != limits.memory_bytes) {
             let [before, memory, data] = [before, limits.memory_bytes, limits.data_bytes].map(mebibytes);
             log::info!("the limit on the memory has changed from {before} to {memory}; data: at most {data}");
         }
         self.limit = Some(limits.memory_bytes);
         self.told_limits = Some(limits);
-        outbox.to_consensus(ConsensusEvent::MemoryLimits(limits));
     }
 }
 
