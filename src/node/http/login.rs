@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use raftkv_api::access::{AccessMode, Caller, Identity};
 use raftkv_api::{Credentials, Error, ErrorCode, Handling, Outcome, ReplyResult, Request};
-use raftkv_interthread::users::starting::ask_for_prefixes;
+use raftkv_interthread::users::starting::ask_for_access_status;
 use raftkv_interthread::users::{UnmatchedCertificate, check_users_confirmed};
 use raftkv_net::RequestContext;
 
@@ -266,7 +266,7 @@ impl HttpUser {
         if !self.awaits_home {
             return handled;
         }
-        ask(ask_for_prefixes(), |answer, _| answer.map_err(Into::into).and(handled))
+        ask(ask_for_access_status(), |answer, _| answer.map_err(Into::into).and(handled))
     }
 
     #[cold]
@@ -344,7 +344,7 @@ pub fn after_login(login: HeaderLogin, handled: Handled) -> Handled {
         {
             handled
         }
-        HeaderLogin::IfInEffect(credentials) => ask(ask_for_prefixes(), |answer, site| {
+        HeaderLogin::IfInEffect(credentials) => ask(ask_for_access_status(), |answer, site| {
             let confirmed = check_users_confirmed(&site.shared, answer);
             if !site.shared.served.access().ignores_logins() {
                 return log_in(credentials, handled);

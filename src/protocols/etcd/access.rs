@@ -11,7 +11,7 @@ use bytes::Bytes;
 use raftkv_api::access::{Identity, Need, Needs, Permission, Privilege, Right, Secret, TOKEN_STEM};
 use raftkv_api::{Error, ErrorCode, Instruction, KeyRange, Request};
 use raftkv_base::Revision;
-use raftkv_interthread::users::starting::ask_for_prefixes;
+use raftkv_interthread::users::starting::ask_for_access_status;
 
 use crate::host::CallHost;
 use crate::status::{CallError, Code};
@@ -94,7 +94,7 @@ pub(crate) fn identify(token_use: TokenUse, cx: &mut Context<'_>, then: impl Con
 /// Lets this node catch up. `then` learns whether the node has applied every acknowledged change of users and roles.
 pub(crate) fn confirm_users(then: impl Continuation<Result<(), Error>>) -> StepResult {
     let check = |answer, cx: &mut Context<'_>| then(cx.node.check_users_confirmed(answer), cx);
-    Ok(HandlerStep::AskAsNode(ask_for_prefixes(), Box::new(check)))
+    Ok(HandlerStep::AskAsNode(ask_for_access_status(), Box::new(check)))
 }
 
 fn user_of(token: &Secret, token_use: TokenUse, cx: &mut Context<'_>) -> Option<Arc<Identity>> {

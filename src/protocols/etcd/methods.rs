@@ -16,7 +16,7 @@ use prost::Message;
 use raftkv_api::{ErrorCode, Instruction, Outcome};
 use raftkv_base::Revision;
 use raftkv_base::limits::VALUE_BYTES_MAX;
-use raftkv_interthread::users::starting::ask_for_prefixes;
+use raftkv_interthread::users::starting::ask_for_access_status;
 
 use crate::access::{TokenUse, identify, require_login};
 use crate::redirection::accepts_redirection;
@@ -284,7 +284,7 @@ fn begin_after_prefixes(method: Method, cx: &mut Context<'_>) -> StepResult {
     if cx.node.leaderless_since().is_some() {
         admit_without_leader(Precondition::Store, cx)?;
     }
-    ask(ask_for_prefixes(), move |answer, cx| {
+    ask(ask_for_access_status(), move |answer, cx| {
         cx.node.check_prefixes_known(&answer)?;
         begin_as_user(method, cx)
     })

@@ -54,7 +54,7 @@ pub fn may_lack_users() -> Error {
     Error::new(ErrorCode::NoLeader, message)
 }
 
-/// Takes the `reply` to [`starting::ask_for_prefixes`]. Succeeds if the node has each change of the users that was acknowledged before
+/// Takes the `reply` to [`starting::ask_for_access_status`]. Succeeds if the node has each change of the users that was acknowledged before
 /// that read. The leader may have answered in this node's place, so only the count of changes proves that.
 pub fn check_users_confirmed(shared: &SharedState, reply: ReplyResult) -> Result<(), Error> {
     let outcome =
@@ -79,7 +79,7 @@ impl UnmatchedCertificate {
         UnmatchedCertificate { common_name, shared: Arc::clone(shared) }
     }
 
-    /// Looks for the user again, after the `answer` to [`starting::ask_for_prefixes`].
+    /// Looks for the user again, after the `answer` to [`starting::ask_for_access_status`].
     pub fn identify_after(&self, answer: &ReplyResult) -> Result<Option<Identity>, Error> {
         starting::check_prefixes_known(&self.shared, answer)?;
         Ok(self.shared.served.identify_certificate(&self.common_name))

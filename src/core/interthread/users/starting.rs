@@ -4,7 +4,7 @@
 //! consensus sees that request: the prefix for Redis, and the home of a certificate's user. A node that has not caught up since its
 //! start may lack both. So every port follows this rule for a client of Redis, and for a client with a certificate:
 //!
-//! 1. While the node has not caught up, the port holds the client's request, and sends the read [`ask_for_prefixes`] instead.
+//! 1. While the node has not caught up, the port holds the client's request, and sends the read [`ask_for_access_status`] instead.
 //! 2. The port passes the answer to [`check_prefixes_known`]. It then looks up the prefixes and serves the request, or refuses it.
 //!
 //! A login with a secret needs none of this, because it waits like a read.
@@ -33,17 +33,17 @@ pub fn asks_for_home(request: &Request) -> bool {
 }
 
 /// A read that needs no right. It waits for a leader, and until this node has applied the log, like any other read.
-pub fn ask_for_prefixes() -> Request {
+pub fn ask_for_access_status() -> Request {
     Instruction::from(AccessQuery::Status).into()
 }
 
-/// Replaces [`ask_for_prefixes`] for a client of Redis without a certificate, which has no home before its login. The answer then also
+/// Replaces [`ask_for_access_status`] for a client of Redis without a certificate, which has no home before its login. The answer then also
 /// suffices for a node that lacks changes of users. But only a cluster without authentication shows its prefix to such a client.
 pub fn ask_for_redis_prefix(shared: &SharedState) -> Request {
     if shared.served.access_mode() == AccessMode::Off {
         Instruction::from(AccessQuery::RedisPrefix).into()
     } else {
-        ask_for_prefixes()
+        ask_for_access_status()
     }
 }
 

@@ -19,7 +19,7 @@ use std::ops::ControlFlow;
 use raftkv_api::{CloseReason, Error, ErrorCode, Request};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::users::starting::{
-    ask_for_prefixes, ask_for_redis_prefix, check_prefixes_known, may_lack_home,
+    ask_for_access_status, ask_for_redis_prefix, check_prefixes_known, may_lack_home,
 };
 use raftkv_wire::protocol::Next;
 
@@ -55,7 +55,7 @@ impl RequestPipeline {
     /// For a new connection at a node that has not caught up.
     pub(crate) fn await_prefixes(&mut self) {
         let wait =
-            PrefixWait { prefixes: Prefixes::Unknown, read: ask_for_prefixes(), may_lack_home: true, held: None };
+            PrefixWait { prefixes: Prefixes::Unknown, read: ask_for_access_status(), may_lack_home: true, held: None };
         self.prefix_wait = Some(Box::new(wait));
     }
 
@@ -66,7 +66,7 @@ impl RequestPipeline {
             // The user can't change while a request is open.
             Prefixes::Unknown if self.requests.is_idle() => {
                 wait.may_lack_home = has_certificate && may_lack_home(shared);
-                wait.read = if has_certificate { ask_for_prefixes() } else { ask_for_redis_prefix(shared) };
+                wait.read = if has_certificate { ask_for_access_status() } else { ask_for_redis_prefix(shared) };
                 if shared.served.has_caught_up() {
                     wait.prefixes = Prefixes::Known;
                 }
