@@ -409,6 +409,19 @@ mod tests {
     }
 
     #[test]
+    fn a_snapshot_ends_the_writes_up_to_its_last_entry() {
+        for truncated_from in [5, 7] {
+            let mut waiting = PendingWrites::default();
+            waiting.add_write(write(5, 2, 0, 50));
+            waiting.add_write(write(6, 2, 0, 60));
+            waiting.on_truncated(LogIndex(truncated_from));
+            assert_eq!(waiting.take_included(LogIndex(4)), []);
+            assert_eq!(waiting.take_included(LogIndex(5)), [client(50)]);
+            assert_eq!(take(&mut waiting, LogIndex(6), Term(2), 0), one(60));
+        }
+    }
+
+    #[test]
     fn a_replaced_write_expires_like_any_other() {
         let mut waiting = PendingWrites::default();
         waiting.add_write(write(5, 2, 0, 50));
