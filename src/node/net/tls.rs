@@ -186,6 +186,16 @@ impl TlsPolicy {
     }
 }
 
+#[cfg(any(test, feature = "mutants"))]
+impl TlsPolicy {
+    /// The unauthenticated connections at all loops of the port.
+    pub fn unauthenticated_count(&self) -> usize {
+        let counts = self.unauthenticated.lock();
+        assert!(counts.values().all(|count| *count > 0), "an address stays without a connection: {counts:?}");
+        counts.values().sum()
+    }
+}
+
 /// The number of unauthenticated connections from each address. Only the loops of the port take this lock.
 type UnauthenticatedCounts = Arc<Mutex<BTreeMap<IpAddr, usize>>>;
 

@@ -23,6 +23,8 @@
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
+#[cfg(any(test, feature = "mutants"))]
+mod invariants;
 #[cfg(test)]
 mod tests;
 

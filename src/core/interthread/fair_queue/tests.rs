@@ -123,6 +123,9 @@ fn each_item_leaves_once_with_its_flow_and_its_cost() {
             }
         }
         assert_eq!(queue.len(), model.len());
+        if positions.len().is_multiple_of(16) {
+            queue.check_invariants();
+        }
     }
 }
 

@@ -195,6 +195,8 @@ impl ConnectionTable {
         self.check_list("write list", lists.iter().flat_map(|list| &list.to_write), |connection| {
             connection.is_on_write_list
         });
+        #[cfg(feature = "mutants")]
+        deferred.check_invariants();
         self.check_list("fair queue", deferred.iter(), |connection| connection.is_deferred);
         let listed = self.entries().find(|(_, connection)| connection.is_listed());
         assert!(listed.is_none() || !self.is_idle(), "the loop would sleep although it must serve {listed:?}");

@@ -59,6 +59,11 @@ impl Dispatcher {
         self.check_admitted(table, sent);
     }
 
+    /// Whether a call of this multiplexed connection is in a fair queue, or in consensus.
+    pub(crate) fn owes_reply_to(&self, id: ConnectionId) -> bool {
+        self.waiting.has_calls(id) || self.pending_calls.has_calls(id)
+    }
+
     fn check_calls(&self, table: &ConnectionTable, sent: &SentRequests) {
         let is_open =
             |id| table.get(id).is_some_and(|connection| matches!(connection.role, ConnectionRole::Multiplexed(_)));

@@ -247,6 +247,10 @@ impl PendingCalls {
         self.sent.entries().filter(|(_, sent)| sent.kind == RequestKind::Poll).count()
     }
 
+    pub fn has_calls(&self, id: ConnectionId) -> bool {
+        self.sent.entries().flat_map(|(_, sent)| sent.calls.iter()).any(|(connection, _)| *connection == id)
+    }
+
     /// `sent_count` is the number of this loop's multiplexed requests without a reply.
     pub fn check_invariants(&self, sent_count: usize, is_open: impl Fn(ConnectionId) -> bool) {
         self.sent.check_invariants();

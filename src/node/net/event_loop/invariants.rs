@@ -19,6 +19,7 @@ use crate::port::PortKind;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct PortUsage {
     clients: usize,
+    unauthenticated: usize,
     long_lived: usize,
     redis_clients: usize,
     claimed_requests: usize,
@@ -32,6 +33,7 @@ impl PortUsage {
     fn max_of_each(self, other: PortUsage) -> PortUsage {
         PortUsage {
             clients: self.clients.max(other.clients),
+            unauthenticated: self.unauthenticated.max(other.unauthenticated),
             long_lived: self.long_lived.max(other.long_lived),
             redis_clients: self.redis_clients.max(other.redis_clients),
             claimed_requests: self.claimed_requests.max(other.claimed_requests),
@@ -88,7 +90,10 @@ impl Net {
         let (claimed_requests, _) = self.clients.admission().claims();
         let mut usage = PortUsage { claimed_requests, ..PortUsage::default() };
         for (_, connection) in self.table.entries() {
-            usage.clients += usize::from(!connection.is_peer() && connection.pool == ConnectionPool::Clients);
+            if connection.pool == ConnectionPool::Clients {
+                usage.clients += usize::from(!connection.is_peer());
+                usage.unauthenticated += usize::from(connection.transport.lacks_certificate());
+            }
             match &connection.role {
                 ConnectionRole::Multiplexed(client) => usage.long_lived += usize::from(client.is_long_lived),
                 ConnectionRole::Ordered(client) => {
@@ -111,6 +116,7 @@ impl Net {
         let sums = self.table.backpressure.ledger.sums();
         PortUsage {
             clients: self.port.counts.clients(),
+            unauthenticated: self.port.tls.unauthenticated_count(),
             long_lived: self.port.counts.long_lived(),
             redis_clients: self.clients.redis_clients(),
             claimed_requests,

@@ -193,6 +193,8 @@ impl ScriptQueue {
 
     #[cfg(any(test, feature = "mutants"))]
     pub fn check_invariants(&self, turn: &crate::context::TurnContext, request_timeout: std::time::Duration) {
+        #[cfg(feature = "mutants")]
+        self.turns.check_invariants();
         assert_eq!(self.turns.len(), self.backlog.len(), "the fair queue and the backlog differ in length");
         let scripts = self.backlog.values().map(|(script, _)| &**script).chain(&self.arrivals);
         for (script, next) in scripts.clone().zip(scripts.clone().skip(1)) {

@@ -470,9 +470,8 @@ impl MultiplexedPort {
             #[cfg(feature = "mutants")]
             client.protocol.check_invariants();
             if client.is_input_paused {
-                // Only the next step resumes the input, and the reply to a call causes that step.
-                let will_step =
-                    connection.is_listed() || dispatcher.waiting().count() + dispatcher.admission().requests() > 0;
+                // The loop reconsiders the pause after a reply to this connection, and after a write.
+                let will_step = connection.is_listed() || connection.has_output() || dispatcher.owes_reply_to(id);
                 assert!(will_step, "nothing will resume the input of {id:?}");
             }
         }

@@ -223,6 +223,8 @@ impl<W> Scheduler<W> {
     pub fn check_invariants(&self, charges: impl Iterator<Item = Charge> + Clone) {
         for ClassState { window, queue, .. } in &self.classes {
             window.check_invariants(charges.clone());
+            #[cfg(feature = "mutants")]
+            queue.check_invariants();
             let waiters = queue.len();
             assert!(
                 self.needs_tick || (waiters == 0 && !window.is_timing()),
