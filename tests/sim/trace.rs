@@ -3,6 +3,8 @@
 //! The hash covers the time, the node and the kind of each event, and one number. The text is written only if somebody
 //! reads it: a seed that fails runs again with the text enabled.
 
+use std::io::Write;
+
 use crate::prelude::*;
 
 /// Adds an event to the trace of `$world`, at its present time. `$node` counts from 1, and 0 means no node.
@@ -105,20 +107,8 @@ impl Trace {
 
 /// Prints the nodes' log among the events. Each line belongs to the turn that the next event names.
 pub fn show_log() {
-    struct Console;
-
-    impl log::Log for Console {
-        fn enabled(&self, _: &log::Metadata<'_>) -> bool {
-            true
-        }
-
-        fn log(&self, record: &log::Record<'_>) {
-            println!("{:13} {:<8} {}", "", record.level(), record.args());
-        }
-
-        fn flush(&self) {}
-    }
-
-    log::set_logger(&Console).expect("nobody else sets a logger");
-    log::set_max_level(log::LevelFilter::Info);
+    env_logger::Builder::from_env(env_logger::Env::default().default_filter_or("info"))
+        .target(env_logger::Target::Stdout)
+        .format(|out, record| writeln!(out, "{:13} {:<8} {}", "", record.level(), record.args()))
+        .init();
 }
