@@ -7,6 +7,7 @@
 use std::process::ExitCode;
 
 use parking_lot::Mutex;
+use raftkv_base::guard::Guard::*;
 use raftkv_base::guard::{self, Guard};
 
 use crate::plan::{Damages, Load};
@@ -32,24 +33,11 @@ pub struct Wanted {
 }
 
 /// The guards that the test command removes. If the checkers work, a few seeds notice each of them.
-const SAMPLE: [Guard; 6] = [
-    Guard::AckAfterDurable,
-    Guard::LogSynced,
-    Guard::PipelineOrdered,
-    Guard::VoteForCompleteLog,
-    Guard::ConditionAtApply,
-    Guard::ResendRecognized,
-];
+const SAMPLE: [Guard; 6] =
+    [AckAfterDurable, LogSynced, PipelineOrdered, VoteForCompleteLog, ConditionAtApply, ResendRecognized];
 /// Only runs with users can notice these guards.
-const OF_USERS: [Guard; 7] = [
-    Guard::JudgedAtApply,
-    Guard::JudgedAtRead,
-    Guard::CallerForwarded,
-    Guard::CredentialEnds,
-    Guard::LeaseOwned,
-    Guard::KeepAlivePermitted,
-    Guard::SessionOwned,
-];
+const OF_USERS: [Guard; 7] =
+    [JudgedAtApply, JudgedAtRead, CallerForwarded, CredentialEnds, LeaseOwned, KeepAlivePermitted, SessionOwned];
 const SAMPLE_SEEDS: u64 = 30;
 
 /// Removes each guard of the sample for a few seeds.
@@ -128,25 +116,27 @@ fn catch(wanted: &Wanted, guard: Guard, from: u64) -> Caught {
 fn may_notice(guard: Guard, wanted: &Wanted, seed: u64) -> bool {
     let plan = World::new(seed, load_for(guard, wanted), Readers::None, &Cuts::default()).plan;
     match guard {
-        Guard::SuccessorDialed => plan.rejoins.is_some() && plan.has(Feature::TwoProcesses),
-        Guard::RejoinerVotes | Guard::RejoinerAwaitsChange | Guard::OnlyNewDirectoryRejoins => plan.rejoins.is_some(),
-        Guard::LeaseFromRequest | Guard::ClockAfterRequest => plan.drill == Some(Drill::Lease),
-        Guard::ArrivingFrameCounts => plan.drill == Some(Drill::NarrowLinks),
-        Guard::TlsReadinessKept | Guard::HeldInputRemembered => plan.ports.tls.is_some(),
-        Guard::VoteAfterDurable => plan.drill == Some(Drill::DoubleVote),
-        Guard::SuspectFileFirst | Guard::SuspectVoteApart | Guard::MissingAskedFor => plan.damages != Damages::None,
-        Guard::ConflictRecorded | Guard::CommittedKept => plan.has_old_images,
-        Guard::RestCapped => plan.has_rests && plan.nemeses.contains(&Nemesis::DiskHang),
-        Guard::DistanceAllowed => plan.has(Feature::DistantNode),
-        Guard::SharesFair => plan.work_bytes_min.is_some(),
-        Guard::LeaseFromSending => plan.has(Feature::Locks),
-        Guard::KeepAliveRateApart => plan.has(Feature::RateLimits),
-        Guard::PollsWokenByInstall => plan.has(Feature::Watches),
-        Guard::ReadGapInSeries
-        | Guard::KeepAliveBesideLongEntry
-        | Guard::OvertakingKeepAliveSeesLog
-        | Guard::DelayedKeepAliveGetsTtl
-        | Guard::DelayedKeepAliveSeesRemoval => plan.drill == Some(Drill::LongEntry),
+        SuccessorDialed => plan.rejoins.is_some() && plan.has(Feature::TwoProcesses),
+        RejoinerVotes | RejoinerAwaitsChange | OnlyNewDirectoryRejoins => plan.rejoins.is_some(),
+        LeaseFromRequest | ClockAfterRequest => plan.drill == Some(Drill::Lease),
+        ArrivingFrameCounts => plan.drill == Some(Drill::NarrowLinks),
+        TlsReadinessKept | HeldInputRemembered => plan.ports.tls.is_some(),
+        VoteAfterDurable => plan.drill == Some(Drill::DoubleVote),
+        SuspectFileFirst | SuspectVoteApart | MissingAskedFor => plan.damages != Damages::None,
+        ConflictRecorded | CommittedKept => plan.has_old_images,
+        RestCapped => plan.has_rests && plan.nemeses.contains(&Nemesis::DiskHang),
+        DistanceAllowed => plan.has(Feature::DistantNode),
+        SharesFair => plan.work_bytes_min.is_some(),
+        LeaseFromSending => plan.has(Feature::Locks),
+        KeepAliveRateApart => plan.has(Feature::RateLimits),
+        PollsWokenByInstall => plan.has(Feature::Watches),
+        ReadGapInSeries
+        | KeepAliveBesideLongEntry
+        | OvertakingKeepAliveSeesLog
+        | DelayedKeepAliveGetsTtl
+        | DelayedKeepAliveSeesRemoval => plan.drill == Some(Drill::LongEntry),
+        LeaseAfterNoop | LeaseWithDrift | LeaseGivenUp | LeaseOnlyIfIntact => plan.has_leases(),
+        ClockAfterEvents | PromiseRemembered | PromiseKept | GivenPromiseBelieved => plan.has_leases(),
         _ => true,
     }
 }
