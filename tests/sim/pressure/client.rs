@@ -29,7 +29,7 @@ pub enum Behavior {
     Timed,
     /// Sends all its requests before it reads any answer.
     Pipelines,
-    /// Begins all its calls at once, on streams of HTTP/2.
+    /// Begins all its calls at once, as a pipeline or on streams of HTTP/2. It reads meanwhile.
     Parallel,
     StopsSending,
     StopsReading,

@@ -138,7 +138,7 @@ fn draw_load(scenario: Scenario, protocol: Protocol, random: &mut Random) -> Vec
         ],
         Scenario::StalledConsensus => vec![
             Group::quick(count(30, 80), protocol, Behavior::Steady, LARGE_PUT, 2),
-            Group::quick(count(10, 40), protocol, Behavior::Steady, LARGE_GET, 3),
+            Group::quick(count(10, 40), protocol, Behavior::Parallel, LARGE_GET, 3),
         ],
     }
 }

@@ -166,6 +166,8 @@ impl Http2Client {
                 }
                 // Later headers refer to these.
                 HEADERS => drop(self.inflater.headers(&payload)),
+                // A server that has answered may end the stream without an error, before the end of the request has arrived.
+                RST_STREAM if (&payload[..]).get_u32() == 0 => self.uploads.retain(|open, _| *open != stream),
                 RST_STREAM => {
                     let may_repeat = matches!((&payload[..]).get_u32(), REFUSED_STREAM | CANCEL);
                     received.push((stream, Received::Reset { may_repeat }));
