@@ -66,7 +66,7 @@ pub fn one(seed: u64, load: Load, cuts: &Cuts) -> ExitCode {
     let Ran { world, verdict, judgements } = run_with_less(seed, load, Readers::Console, cuts);
     println!("{:#?}", world.plan);
     print!("{}\n{judgements}", world.tally);
-    println!("asked {}, answered {}, refused {}", world.asked, world.answered, world.refused);
+    println!("asked {}, answered {}", world.asked, world.answered);
     match &verdict {
         Ok(()) => println!("seed {seed} passed"),
         Err(violation) => println!("seed {seed} FAILED: {violation}"),

@@ -148,7 +148,6 @@ pub struct World {
     pub faults_are_on: bool,
     pub asked: u64,
     pub answered: u64,
-    pub refused: u64,
 }
 
 impl World {
@@ -188,7 +187,6 @@ impl World {
             faults_are_on: true,
             asked: 0,
             answered: 0,
-            refused: 0,
             random,
             plan,
         }

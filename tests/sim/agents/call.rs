@@ -84,7 +84,6 @@ impl Call {
                 return Ok(ReplyKind::OfStore);
             }
         }
-        world.refused += 1;
         Ok(ReplyKind::Refusal)
     }
 

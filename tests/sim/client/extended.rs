@@ -50,7 +50,6 @@ impl World {
         match *answer {
             Err(ErrorCode::OutcomeUnknown) => {}
             Err(code) if self.is_about_cluster_with_certificate(code) => {
-                self.refused += 1;
                 self.tally.count_if(Fault::UpgradeNeeded, code == ErrorCode::UpgradeNeeded);
                 if asked.request.is_write() {
                     self.checks.transactions.on_refused(UNLIMITED, &asked.request)?;

@@ -387,8 +387,9 @@ impl World {
                 }
             }
             Err(code) if code.applied() == Applied::Maybe => {}
-            Err(_) => {
-                self.refused += 1;
+            Err(code) => {
+                let has_reason = self.is_about_cluster_with_certificate(code);
+                ensure("only the cluster's state refuses a plain request", has_reason, || format!("{code:?}"))?;
                 for (id, part) in asked.ids.into_iter().zip(parts) {
                     self.checks.history.fail(id, self.now);
                     if let Request::Write(Operation::Put { value, .. }) = part {

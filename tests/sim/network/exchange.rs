@@ -131,6 +131,7 @@ impl World {
                     }
                 }
                 FromLoop::Counted(fault) => self.tally.count(fault),
+                FromLoop::CallRefused => self.observed(at).http_troubled_at = self.now,
                 FromLoop::PortDrained => self.on_port_drained(at),
                 FromLoop::TurnEnded(load)
                     if load.requests > self.plan.requests_max / self.plan.net_threads as usize =>

@@ -7,6 +7,7 @@ use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::os::fd::RawFd;
 
+use raftkv_api::CloseReason::{BadFrame, Http, LineTooLong, ReservedProtocol, UnknownProtocol};
 use raftkv_base::guard;
 use raftkv_interthread::events::{Deliver, FromNet, ReplyAddress};
 use raftkv_net::inspection::{LoopStep, observe_with};
@@ -26,6 +27,7 @@ pub enum FromLoop {
     /// A request goes to the scheduler, with its sequence number.
     Submitted(ReplyAddress, u64, Request),
     Counted(Fault),
+    CallRefused,
     Evicted(SocketAddr, EvictionCause),
     TurnEnded(LoopLoad),
     /// A loop of the HTTP port has drained its connections for a stop.
@@ -151,6 +153,12 @@ fn on_step(step: LoopStep<'_>) {
             judge(ensure("a working link is not closed only to dial it again", !is_needless, || address.into()));
         }
         LoopStep::ReadInRound => emit(FromLoop::Counted(Fault::ReadByLoop)),
+        // Clients and peers would just connect again, and so hide that a node has garbled or misread their bytes.
+        LoopStep::Closed(reason) => {
+            let is_garbled = matches!(reason, BadFrame | Http | LineTooLong | ReservedProtocol | UnknownProtocol);
+            judge(ensure("no connection ends for malformed input", !is_garbled, || reason.as_str().into()));
+        }
+        LoopStep::CallRefused => emit(FromLoop::CallRefused),
         LoopStep::ClosedWhileWaiting => emit(FromLoop::Counted(Fault::ClosedWhileWaiting)),
         // All nodes run today's code. An older program would announce its own level.
         LoopStep::HelloReplied(reply) => {

@@ -1,6 +1,7 @@
 //! Passes the result of each turn of consensus to the checkers.
 
 use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
+use raftkv_interthread::memory_shares::MemoryShares;
 use raftkv_replica::jobs::NodeRequest;
 use raftkv_workers::wal::WalEvent;
 
@@ -107,6 +108,8 @@ impl World {
             self.checks.keep_alives.on_unfinished_entry(self.now, revision);
         }
         if applied != seen.applied {
+            let knows_memory = running.actors.net.shared.memory.shares() != MemoryShares::default();
+            ensure("a node applies entries only once it knows its memory", knows_memory, || format!("node {id}"))?;
             self.checks.on_applied(seen.applied, replica)?;
             let digest = state::digest(replica, &self.keys);
             // A node that has applied its way here has loaded no wrong snapshot. If all nodes were doubted, none would set the digests.

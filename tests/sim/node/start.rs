@@ -115,13 +115,12 @@ impl World {
             net,
             stood_since: None,
         };
-        let running = Running { actors, channels: Channels::default(), wakes: Default::default(), seen };
+        let mut channels = Channels::default();
+        channels.consensus[Actor::Net as usize].extend(first_events.into_iter().map(|event| (self.now, event)));
+        let running = Running { actors, channels, wakes: Default::default(), seen };
         self.nodes[at].process_state = ProcessState::Up(Box::new(running));
         self.nodes[at].history.origin = StateOrigin::Start;
         self.check_history(at)?;
-        for event in first_events {
-            self.tell_consensus(at, event);
-        }
         // Before its first sleep, the wal asks for another segment.
         self.run_wal(at)?;
         self.arm(at);

@@ -219,10 +219,11 @@ fn draw_snapshots(plan: &Plan, random: &mut Random) -> SnapshotPlan {
     let in_drill = plan.drill == Some(Drill::Laggard);
     let is_mild = plan.nemeses.is_empty() && !in_drill;
     let dies_saving = if is_mild { 0 } else { random.pick(&[0, 2_000, 20_000]) };
+    // With small parts and long round trips or many writes, a snapshot would travel more slowly than the log grows.
+    let needs_large_parts = plan.has(Feature::DistantNode) || plan.load == Load::Busy;
     SnapshotPlan {
         log_bytes_min: if in_drill { 0 } else { random.pick(&[0, 0, 0, 256 * 1024]) },
-        // With one small part in each long round trip, a snapshot would travel more slowly than the log grows.
-        part_bytes: [SNAPSHOT_PART_BYTES, 4096, 8192][random.index(if plan.has(Feature::DistantNode) { 1 } else { 3 })],
+        part_bytes: [SNAPSHOT_PART_BYTES, 4096, 8192][random.index(if needs_large_parts { 1 } else { 3 })],
         dies_saving,
         dies_installing: 10 * dies_saving,
     }

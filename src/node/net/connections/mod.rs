@@ -216,6 +216,8 @@ impl ConnectionTable {
     pub fn close(&mut self, id: ConnectionId, reason: CloseReason) {
         let Some(connection) = self.remove(id) else { return };
         log::debug!("net: {} closed: {}", connection.remote, reason.as_str());
+        #[cfg(feature = "mutants")]
+        crate::inspection::report(crate::inspection::LoopStep::Closed(reason));
         if matches!(reason, CloseReason::BufferBudgetFull | CloseReason::Unread | CloseReason::TooMuchUnread)
             && connection.transport.socket.kernel_memory().output_bytes > 0
         {

@@ -163,6 +163,8 @@ impl Dispatcher {
     #[inline]
     fn count_call(&mut self, request: &Request) -> Result<(), Error> {
         if !self.admission.try_take(request) {
+            #[cfg(feature = "mutants")]
+            crate::inspection::report(crate::inspection::LoopStep::CallRefused);
             let message = format!("{} requests are in progress; try again later", self.admission.requests_max());
             return Err(Error::new(ErrorCode::Busy, message));
         }

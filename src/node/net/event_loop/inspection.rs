@@ -7,6 +7,7 @@ use std::cell::Cell;
 use std::net::SocketAddr;
 use std::os::fd::RawFd;
 
+use raftkv_api::CloseReason;
 use raftkv_base::NodeId;
 use raftkv_interthread::events::{ConnectionId, LoopId, ReplyAddress};
 use raftkv_wire::HelloReply;
@@ -32,6 +33,10 @@ pub enum LoopStep<'a> {
     },
     /// The loop has answered the reads of a confirmed read round.
     ReadInRound,
+    /// A request of the HTTP port has met the limit on requests in progress.
+    CallRefused,
+    /// The loop has closed the connection of a client or a peer.
+    Closed(CloseReason),
     /// A connection has closed while its requests were in the fair queue.
     ClosedWhileWaiting,
     /// The loop ends this client, or its stalled uploads, to free their memory.

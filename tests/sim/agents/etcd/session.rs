@@ -134,7 +134,6 @@ impl EtcdSession {
         };
         note(world, self.channel.conn, Kind::Answer, &(stream, &result, &call.messages));
         if let Err(status) = &result {
-            world.refused += 1;
             call.on_failure(world, status)?;
         } else {
             world.answered += 1;
