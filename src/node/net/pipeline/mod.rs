@@ -82,6 +82,9 @@ pub struct RequestPipeline {
     pub(crate) protocol: ConnectionProtocol,
     pub requests: RequestQueue,
     pub(crate) phase: Phase,
+    /// A script has got `outcome_unknown`. It may still wait at the leader, where a later write would overtake it. So the connection
+    /// drains, and refuses each further request.
+    has_script_in_doubt: bool,
     /// Whether the connection may speak Redis's protocol. A node that was removed from the cluster refuses Redis's
     /// clients. A connection pool would otherwise get `PONG`, and take the node for healthy.
     pub(crate) admits_redis: bool,
@@ -113,6 +116,7 @@ impl RequestPipeline {
             protocol: ConnectionProtocol::Detecting(Box::new(detection)),
             requests: RequestQueue::new(Arc::clone(&limits)),
             phase: Phase::Serving,
+            has_script_in_doubt: false,
             admits_redis: true,
             prefix_wait: None,
             prefix_mark: RedisMark::EMPTY_PREFIX,
@@ -218,6 +222,9 @@ impl RequestPipeline {
                 self.update_protocol_user();
                 break;
             }
+            if self.has_script_in_doubt {
+                self.refuse_behind_script(admission);
+            }
             // Encoded replies free their slots. If the decoding has stopped for lack of a slot, another pass decodes
             // more input.
             let could_decode = self.may_decode();
@@ -240,18 +247,21 @@ impl RequestPipeline {
     }
 
     /// Stores the reply to the [`PendingRequest`] with this `sequence`.
-    ///
-    /// A script with an unknown outcome may still wait at the leader, where later writes would overtake it. So it ends the connection.
     #[inline]
     pub fn on_reply(&mut self, sequence: u64, reply: Reply, admission: &mut Admission) {
         let is_unknown = reply.result.as_ref().is_err_and(|error| error.code == ErrorCode::OutcomeUnknown);
-        let is_script_in_doubt = is_unknown && self.requests.has_script_in_flight();
-        self.requests.on_reply(sequence, reply, admission);
-        if is_script_in_doubt {
-            let message = "an earlier script of this connection may still take effect; try again on a new connection";
-            self.requests.refuse_waiting(&Error::new(ErrorCode::Busy, message), admission);
-            self.begin_close(CloseReason::ScriptInDoubt);
+        if is_unknown && self.requests.has_script_in_flight() {
+            self.has_script_in_doubt = true;
+            // A close could leave commands without a reply. Redis's clients would then repeat their whole pipeline.
+            self.phase.begin_drain();
         }
+        self.requests.on_reply(sequence, reply, admission);
+    }
+
+    #[cold]
+    fn refuse_behind_script(&mut self, admission: &mut Admission) {
+        let message = "an earlier script of this connection may still take effect; try again on a new connection";
+        self.requests.refuse_waiting(&Error::new(ErrorCode::Busy, message), admission);
     }
 
     /// Writes a Pub/Sub message to a subscriber, after the replies to all earlier requests.
@@ -341,7 +351,9 @@ impl RequestPipeline {
         let is_between_requests =
             || self.requests.is_drained() && self.input.bytes.is_empty() && !self.protocol.is_paused();
         match self.phase {
-            Phase::Draining | Phase::DrainingAndClosing(_) if is_between_requests() => Some(CloseReason::Dismissed),
+            Phase::Draining | Phase::DrainingAndClosing(_) if is_between_requests() => {
+                Some(if self.has_script_in_doubt { CloseReason::ScriptInDoubt } else { CloseReason::Dismissed })
+            }
             Phase::Serving | Phase::Draining => None,
             Phase::Closing(reason) | Phase::DrainingAndClosing(reason) => {
                 let has_written_all =

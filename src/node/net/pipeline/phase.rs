@@ -5,8 +5,8 @@ use raftkv_api::CloseReason;
 /// How near the connection is to its close.
 ///
 /// A connection can end in two ways. The node begins a *drain* when it can't serve, for example after its removal from
-/// the cluster. A *close* begins when no further request can follow: after `QUIT`, a fatal protocol error, or the end
-/// of the input.
+/// the cluster, or when the outcome of a script is unknown. A *close* begins when no further request can follow: after
+/// `QUIT`, a fatal protocol error, or the end of the input.
 ///
 /// | phase | decodes requests | after a drain begins | after a close begins | the connection is finished |
 /// |---|---|---|---|---|

@@ -150,15 +150,22 @@ fn an_error_for_a_pipeline_holds_for_each_of_its_scripts() {
 }
 
 #[test]
-fn no_request_follows_a_script_whose_outcome_is_unknown() {
-    let set = "*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\n1\r\n";
-    let mut talk = scripting(PIPELINES_LEVEL);
-    talk.says(eval("s") + &set.repeat(2)).reply(0, Reply::refused(ErrorCode::OutcomeUnknown, "late", None));
-    assert_eq!(talk.says(set).asks(), [""; 0]);
-    let heard = talk.hears();
-    assert_eq!(["outcome_unknown", "on a new connection"].map(|text| heard.matches(text).count()), [1, 2], "{heard}");
-    assert_eq!(talk.pipeline.finished(), Some(CloseReason::ScriptInDoubt));
-    assert_eq!((talk.admission.requests(), talk.pipeline.requests.held_bytes()), (0, 0));
+fn each_request_behind_a_script_whose_outcome_is_unknown_is_refused_before_the_close() {
+    let (set_start, set_end) = ("*3\r\n$3\r\nSET\r\n$1\r\na\r\n", "$1\r\n1\r\n");
+    let sets = [set_start, set_end].concat().repeat(2) + set_start;
+    // The requests behind a new script are not decoded before its reply.
+    for script in ["s", "new"] {
+        let mut talk = scripting(PIPELINES_LEVEL);
+        talk.says(eval(script) + &sets).reply(0, Reply::refused(ErrorCode::OutcomeUnknown, "late", None));
+        let mut heard = talk.hears();
+        assert_eq!(talk.pipeline.finished(), None, "a request is incomplete");
+        assert_eq!(talk.says(set_end).asks(), [""; 0]);
+        heard += &talk.hears();
+        let counts = ["outcome_unknown", "on a new connection"].map(|text| heard.matches(text).count());
+        assert_eq!(counts, [1, 3], "{heard}");
+        assert_eq!(talk.pipeline.finished(), Some(CloseReason::ScriptInDoubt));
+        assert_eq!((talk.admission.requests(), talk.pipeline.requests.held_bytes()), (0, 0));
+    }
 }
 
 #[test]
