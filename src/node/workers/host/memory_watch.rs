@@ -51,7 +51,7 @@ pub struct MemoryWatch {
     calm_at: Moment,
     /// The last sample has found little headroom, and a changing use.
     is_scarce: bool,
-    /// The last reports.
+    /// The last sample of a step, and the last reported limits.
     told: Option<MemoryUse>,
     told_limits: Option<MemoryLimits>,
 }
@@ -196,6 +196,38 @@ mod tests {
         fn resident_bytes(&self) -> Option<u64> {
             Some(self.0.lock().pop().unwrap_or(190) << 20)
         }
+    }
+
+    const LIMITS: MemoryLimits =
+        MemoryLimits { memory_bytes: 1000, usable_bytes: 900, data_bytes: 400, default_data_bytes: 400 };
+
+    #[derive(Debug)]
+    struct SteadyGauge;
+
+    impl MemoryGauge for SteadyGauge {
+        fn at_start(&self) -> Option<MemoryLimits> {
+            Some(LIMITS)
+        }
+
+        fn current(&self, _: Moment) -> Option<MemoryLimits> {
+            Some(LIMITS)
+        }
+
+        fn resident_bytes(&self) -> Option<u64> {
+            Some(70)
+        }
+    }
+
+    #[test]
+    fn the_first_reports_have_the_limits_and_then_a_sample() {
+        let mut watch = MemoryWatch::tracking(Arc::new(SteadyGauge), OptionNames::default());
+        let reports = watch.first_reports(Moment::ZERO);
+        let [ConsensusEvent::MemoryLimits(limits), ConsensusEvent::Memory(sample)] = &reports[..] else {
+            panic!("the reports lack the limits or the sample");
+        };
+        assert_eq!((*limits, *sample), (LIMITS, MemoryUse { resident: 70, limit: 1000 }));
+        assert!(watch.limit_reports(Moment::ZERO).is_empty(), "a step would repeat the limits");
+        assert!(MemoryWatch::new(None).first_reports(Moment::ZERO).is_empty());
     }
 
     #[derive(Default)]
