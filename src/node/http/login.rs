@@ -345,6 +345,7 @@ pub fn after_login(login: HeaderLogin, handled: Handled) -> Handled {
             handled
         }
         HeaderLogin::IfInEffect(credentials) => ask(ask_for_access_status(), |answer, site| {
+            // This comes first. Otherwise the node could apply a missing change after the look at its users, and confirm that look.
             let confirmed = check_users_confirmed(&site.shared, answer);
             if !site.shared.served.access().ignores_logins() {
                 return log_in(credentials, handled);

@@ -91,7 +91,8 @@ pub(crate) fn identify(token_use: TokenUse, cx: &mut Context<'_>, then: impl Con
     })
 }
 
-/// Lets this node catch up. `then` learns whether the node has applied every acknowledged change of users and roles.
+/// Lets this node catch up. `then` learns whether the node has applied every acknowledged change of users and roles. So each look at the
+/// users within `then` is at least as new.
 pub(crate) fn confirm_users(then: impl Continuation<Result<(), Error>>) -> StepResult {
     let check = |answer, cx: &mut Context<'_>| then(cx.node.check_users_confirmed(answer), cx);
     Ok(HandlerStep::AskAsNode(ask_for_access_status(), Box::new(check)))
