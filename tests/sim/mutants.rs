@@ -135,8 +135,8 @@ fn may_notice(guard: Guard, wanted: &Wanted, seed: u64) -> bool {
         | OvertakingKeepAliveSeesLog
         | DelayedKeepAliveGetsTtl
         | DelayedKeepAliveSeesRemoval => plan.drill == Some(Drill::LongEntry),
-        LeaseAfterNoop | LeaseWithDrift | LeaseGivenUp | LeaseOnlyIfIntact => plan.has_leases(),
-        ClockAfterEvents | PromiseRemembered | PromiseKept | GivenPromiseBelieved => plan.has_leases(),
+        LeaseAfterNoop | LeaseWithDrift | LeaseGivenUp | LeaseOnlyIfIntact | ClockAfterEvents | PromiseRemembered
+        | PromiseKept | GivenPromiseBelieved => plan.has_leases(),
         _ => true,
     }
 }

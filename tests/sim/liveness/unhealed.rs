@@ -12,23 +12,13 @@ const SEEDS_MIN: u64 = 500;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Unhealed {
+    /// A founder was lost before the cluster formed.
     NeverFormed,
     NoIntactMajority,
     NoRightMajority,
     AllVotersDamaged,
+    /// No copy of an entry is left.
     EntryLost,
-}
-
-impl fmt::Display for Unhealed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Unhealed::NeverFormed => "a founder was lost before the cluster formed",
-            Unhealed::NoIntactMajority => "no majority has intact directories",
-            Unhealed::NoRightMajority => "no majority has the right state",
-            Unhealed::AllVotersDamaged => "each voter is damaged, and none is sure of its log",
-            Unhealed::EntryLost => "no copy of an entry is left",
-        })
-    }
 }
 
 #[derive(Default)]
@@ -62,13 +52,13 @@ impl fmt::Display for UnhealedCounts {
             "{percent:.1} % of the seeds end without healing, because they need raftkv recover; \
              a series of {SEEDS_MIN} seeds or more fails above {UNHEALED_PERCENT_MAX} %"
         )?;
-        self.by_reason.iter().try_for_each(|(reason, seeds)| writeln!(f, "  {seeds:>10}  {reason}"))
+        self.by_reason.iter().try_for_each(|(reason, seeds)| writeln!(f, "  {seeds:>10}  {reason:?}"))
     }
 }
 
 impl World {
     pub fn end_unhealed(&mut self, reason: Unhealed) -> Verdict {
-        note!(self, 0, Kind::Phase, 0, "{reason}");
+        note!(self, 0, Kind::Phase, 0, "{reason:?}");
         self.liveness.unhealed = Some(reason);
         self.phase = Phase::Over;
         excuse(HEALS)

@@ -27,6 +27,7 @@ pub struct Observed {
     shares: Shares,
     /// See [`World::http_troubled_at`].
     http_troubled_at: Time,
+    call_refused_at: Time,
     /// All windows and queues have been empty since the clients stopped.
     was_drained: bool,
 }
@@ -40,6 +41,7 @@ impl Observed {
             conns: BTreeMap::new(),
             shares: plan.work_bytes_min.map(Shares::new).unwrap_or_default(),
             http_troubled_at: 0,
+            call_refused_at: 0,
             was_drained: false,
         }
     }
@@ -131,7 +133,7 @@ impl World {
                     }
                 }
                 FromLoop::Counted(fault) => self.tally.count(fault),
-                FromLoop::CallRefused => self.observed(at).http_troubled_at = self.now,
+                FromLoop::CallRefused => self.observed(at).call_refused_at = self.now,
                 FromLoop::PortDrained => self.on_port_drained(at),
                 FromLoop::TurnEnded(load)
                     if load.requests > self.plan.requests_max / self.plan.net_threads as usize =>
@@ -254,6 +256,11 @@ impl World {
     pub fn http_troubled_at(&self, conn: u32) -> Time {
         let with_leader = self.ports_of(conn).filter(|net| net.shared.status.leaderless_since().is_none());
         with_leader.map_or(self.now, |net| net.observed.http_troubled_at)
+    }
+
+    /// Like [`World::http_troubled_at`], for a stream of watches. It waits and tries again if the port has too many requests.
+    pub fn stream_troubled_at(&self, conn: u32) -> Time {
+        self.http_troubled_at(conn).max(self.ports_of(conn).map_or(0, |net| net.observed.call_refused_at))
     }
 
     /// The start of the present time without a leader, by the clock of the node of `conn`. It is `None` unless that node works, has a

@@ -1,11 +1,11 @@
 //! Passes the result of each turn of consensus to the checkers.
 
 use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
-use raftkv_interthread::memory_shares::MemoryShares;
 use raftkv_replica::jobs::NodeRequest;
 use raftkv_workers::wal::WalEvent;
 
 use super::Seen;
+use super::memory::state_bytes_of;
 use crate::checkers::retention::{Decision, decisions_in};
 use crate::checkers::transactions::CommitPosition;
 use crate::checkers::{completeness, durable, lease, levels, members, memory, state};
@@ -108,8 +108,10 @@ impl World {
             self.checks.keep_alives.on_unfinished_entry(self.now, revision);
         }
         if applied != seen.applied {
-            let knows_memory = running.actors.net.shared.memory.shares() != MemoryShares::default();
-            ensure("a node applies entries only once it knows its memory", knows_memory, || format!("node {id}"))?;
+            let shares = running.actors.net.shared.memory.shares();
+            ensure("a node applies entries only after a sample of its memory", shares != shares.assured(), || {
+                format!("node {id}")
+            })?;
             self.checks.on_applied(seen.applied, replica)?;
             let digest = state::digest(replica, &self.keys);
             // A node that has applied its way here has loaded no wrong snapshot. If all nodes were doubted, none would set the digests.
@@ -176,8 +178,7 @@ impl World {
         let Some(running) = node.running() else { return Ok(()) };
         let replica = running.replica();
         let store = replica.store();
-        let (data_bytes, history) = (store.view().bytes(), store.view().history());
-        let state_bytes = data_bytes + history.map_or(0, |history| history.stored_bytes());
+        let (data_bytes, state_bytes) = (store.view().bytes(), state_bytes_of(&store));
         let log_bytes = replica.log_bytes().0 as u64;
         let (limit_bytes, touched_bytes) = node.memory.change(|figures| {
             figures.touched_bytes += state_bytes.saturating_sub(figures.state_bytes);

@@ -13,7 +13,7 @@ const FRAME_BYTES_MAX: usize = 16 * 1024;
 const MESSAGE_HEAD_BYTES: usize = 5;
 const WINDOW_BYTES: u32 = 1 << 30;
 
-// The types of frames, their flags, a setting, and two error codes.
+// The types of frames, their flags, a setting, and some error codes.
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
@@ -25,6 +25,7 @@ const END_STREAM: u8 = 1;
 const ACK: u8 = 1;
 const END_HEADERS: u8 = 4;
 const INITIAL_WINDOW_SIZE: u16 = 4;
+const NO_ERROR: [u8; 4] = [0; 4];
 const REFUSED_STREAM: u32 = 7;
 const CANCEL: u32 = 8;
 
@@ -33,7 +34,7 @@ pub struct Http2Client {
     pub has_gone_away: bool,
     has_small_windows: bool,
     inflater: Inflater,
-    /// The incomplete message of each stream.
+    /// The incomplete message of each stream whose answer has not ended.
     bodies: BTreeMap<StreamId, BytesMut>,
     uploads: BTreeMap<StreamId, Upload>,
     /// The server's initial window of a stream.
@@ -90,6 +91,7 @@ impl Http2Client {
             }
         }
         self.put_frame(HEADERS, END_HEADERS, stream, &block);
+        self.bodies.insert(stream, BytesMut::new());
     }
 
     pub fn send(&mut self, stream: StreamId, message: &[u8]) {
@@ -166,8 +168,8 @@ impl Http2Client {
                 }
                 // Later headers refer to these.
                 HEADERS => drop(self.inflater.headers(&payload)),
-                // A server that has answered may end the stream without an error, before the end of the request has arrived.
-                RST_STREAM if (&payload[..]).get_u32() == 0 => self.uploads.retain(|open, _| *open != stream),
+                // A server that has answered may reset the stream, because the end of the request has not arrived yet.
+                RST_STREAM if payload[..] == NO_ERROR && !self.bodies.contains_key(&stream) => {}
                 RST_STREAM => {
                     let may_repeat = matches!((&payload[..]).get_u32(), REFUSED_STREAM | CANCEL);
                     received.push((stream, Received::Reset { may_repeat }));
@@ -184,7 +186,10 @@ impl Http2Client {
                     self.send_within_window(stream);
                 }
                 PING if flags & ACK == 0 => self.put_frame(PING, ACK, 0, &payload),
-                GOAWAY => self.has_gone_away = true,
+                GOAWAY => {
+                    assert_eq!(payload[4..8], NO_ERROR, "the server blames this client, which sends only valid frames");
+                    self.has_gone_away = true;
+                }
                 _ => {}
             }
         }

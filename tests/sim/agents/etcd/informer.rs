@@ -181,7 +181,7 @@ impl OpenStream {
 
     /// `revision` is `None` if the probe was slow, or has failed.
     fn on_probe(&mut self, world: &mut World, conn: u32, revision: Option<i64>) -> Verdict {
-        let troubled_at = if revision.is_some() { world.http_troubled_at(conn) } else { world.now };
+        let troubled_at = if revision.is_some() { world.stream_troubled_at(conn) } else { world.now };
         self.disturbed_at = self.disturbed_at.max(Some(troubled_at).filter(|at| *at >= self.opened.at));
         // A request of the stream may have been lost, and must time out first.
         let recovery = world.plan.request_timeout.as_nanos() as Time + DELIVERY_MAX;
@@ -248,7 +248,7 @@ impl Informer {
             return ended.map_or(Ok(()), |ended| self.on_read(world, session.channel.conn, ended));
         };
         let opened = stream.opened;
-        let troubled_at = world.http_troubled_at(session.channel.conn);
+        let troubled_at = world.stream_troubled_at(session.channel.conn);
         // A new leader confirms no read while its first entry waits for disk space.
         let has_full_disk = world.checks.refusals.has_full_disk(opened.at);
         let mut response: WatchResponse = match received {
