@@ -1,8 +1,8 @@
 //! Asserts the invariants that hold between two turns of an event loop. Only the unit tests and the simulator compile this file.
 //!
 //! The comment of each field states its invariant, and the `check_invariants` of its component asserts it. A check must change nothing,
-//! draw no random number, read no clock and log nothing, so that each seed keeps its trace. It takes linear time in the connections and
-//! their open requests, because it runs after each turn.
+//! draw no random number, read no clock and log nothing, so that each seed keeps its trace. It runs after each turn, so it should take
+//! linear time in the connections and their open requests.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
