@@ -187,3 +187,21 @@ impl NotificationQueue {
         assert_eq!(self.bytes, bytes, "the bytes of {} queued notifications", self.waiting.len());
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_queue_beyond_its_budget_is_replaced_by_a_gap() {
+        let message = || vec![Notification::Message { channel: "news".into(), message: "text".into() }];
+        let budget_bytes = message()[0].held_bytes();
+        let mut queue = NotificationQueue::default();
+        for length in [1, 2, 1] {
+            queue.add(message(), budget_bytes);
+            queue.check_invariants();
+            assert_eq!(queue.waiting.len(), length);
+        }
+        assert!(matches!(queue.take(), Some(Notification::Gap)));
+    }
+}
