@@ -41,12 +41,6 @@ pub struct Arguments {
     /// Removes only this guard
     #[arg(long, value_name = "NAME", requires = "takes_guard", value_parser = guard_named)]
     pub guard: Option<Guard>,
-    /// Counts from so many first seeds, and prints the median
-    #[arg(long, value_name = "K", requires = "mutants", conflicts_with = "seed", value_parser = from_to(1, 1000))]
-    pub starts: Option<u64>,
-    /// Turns the nodes' own assertions off, so that only the checkers can notice
-    #[arg(long, requires = "mutants", conflicts_with = "seed")]
-    pub without_assertions: bool,
 
     /// The clients send more requests
     #[arg(long, conflicts_with = "users")]

@@ -118,9 +118,8 @@ fn main() -> ExitCode {
         return runs::one(seed, load, &cuts);
     }
     if arguments.mutants {
-        let (seeds, starts) = (arguments.seeds.unwrap_or(MUTANT_SEEDS), arguments.starts.unwrap_or(1));
-        let asserting = !arguments.without_assertions;
-        return mutants::run(&mutants::Wanted { only: arguments.guard, starts, seeds, from, asserting, load });
+        let seeds = arguments.seeds.unwrap_or(MUTANT_SEEDS);
+        return mutants::run(&mutants::Wanted { only: arguments.guard, seeds, from, load });
     }
     match arguments.seeds {
         Some(seeds) => runs::many(seeds, from, load, if arguments.brief { Mode::Brief } else { Mode::Once }),

@@ -1,8 +1,8 @@
 //! Removes guards (`raftkv_base::guard`), one at a time, and runs seeds until one notices. This shows which bugs the
 //! simulator finds.
 //!
-//! The number of seeds until then depends on chance. With several starting seeds, the median counts. `tests/MUTANTS.md` says which
-//! guards the simulator must notice. Its figures come from here.
+//! The number of seeds until then depends on chance. `tests/MUTANTS.md` says which guards the simulator must notice. Its figures come
+//! from here.
 
 use std::process::ExitCode;
 
@@ -17,18 +17,15 @@ use crate::shrink::Cuts;
 use crate::trace::Readers;
 
 const TABLE: &str = include_str!("../MUTANTS.md");
-/// Distance from one starting seed to the next.
-const SEEDS_APART: u64 = 1_000_000;
+/// The search for seeds with a fitting plan ends after this many.
+const CANDIDATES_MAX: usize = 1_000_000;
 
 pub struct Wanted {
     /// Only this guard, even if the simulator need not notice it.
     pub only: Option<Guard>,
-    pub starts: u64,
-    /// Most seeds that run from each starting seed.
+    /// Most seeds that run for one guard.
     pub seeds: u64,
     pub from: u64,
-    /// Whether the nodes check their own assertions. If not, only the checkers outside the nodes can notice.
-    pub asserting: bool,
     pub load: Load,
 }
 
@@ -42,12 +39,12 @@ const SAMPLE_SEEDS: u64 = 30;
 
 /// Removes each guard of the sample for a few seeds.
 pub fn sample() -> ExitCode {
-    let wanted = Wanted { only: None, starts: 1, seeds: SAMPLE_SEEDS, from: 0, asserting: true, load: Load::Light };
+    let wanted = Wanted { only: None, seeds: SAMPLE_SEEDS, from: 0, load: Load::Light };
     let mut results = SAMPLE.into_iter().map(|guard| run(&Wanted { only: Some(guard), ..wanted }));
     results.find(|result| *result != ExitCode::SUCCESS).unwrap_or(ExitCode::SUCCESS)
 }
 
-/// How many seeds it took from one starting seed until the missing guard was noticed. `None`: no seed noticed.
+/// How many seeds it took until the missing guard was noticed. `None`: no seed noticed.
 struct Caught {
     after: Option<u64>,
     /// The same number while the nodes do not check their assertions.
@@ -60,17 +57,12 @@ pub fn run(wanted: &Wanted) -> ExitCode {
     runs::keep_panics();
     let guards = wanted.only.map_or_else(|| guard::ALL.iter().copied().filter(is_ours).collect(), |only| vec![only]);
     println!("{:<28} {:<18} {:<20} first failure", "removed guard", "seeds needed", "without assertions");
-    let starts = guards.iter().flat_map(|guard| (0..wanted.starts).map(|start| (*guard, start)));
     let missed = Mutex::new(0);
-    let done: Mutex<BTreeMap<String, Vec<Caught>>> = Mutex::default();
-    runs::on_all_cores(starts, |(guard, start)| {
-        let caught = catch(wanted, guard, wanted.from + start * SEEDS_APART);
-        let mut done = done.lock();
-        let of_guard = done.entry(format!("{guard:?}")).or_default();
-        of_guard.push(caught);
-        if of_guard.len() as u64 == wanted.starts && !report(guard, of_guard, wanted) {
-            *missed.lock() += 1;
-        }
+    runs::on_all_cores(guards.iter(), |guard| {
+        let Caught { after, after_without, by } = catch(wanted, *guard);
+        let shown = |after: Option<u64>| after.map_or(format!(">{}", wanted.seeds), |seeds| seeds.to_string());
+        println!("{:<28} {:<18} {:<20} {by}", format!("{guard:?}"), shown(after), shown(after_without));
+        *missed.lock() += usize::from(after.is_none() || after_without.is_none());
     });
     let missed = missed.into_inner();
     println!("{} of {} caught", guards.len() - missed, guards.len());
@@ -83,8 +75,8 @@ fn is_ours(guard: &Guard) -> bool {
     TABLE.lines().any(|line| line.contains(&name) && line.contains("`tools/sim`"))
 }
 
-fn catch(wanted: &Wanted, guard: Guard, from: u64) -> Caught {
-    let seeds = || (from..).take(SEEDS_APART as usize).filter(|seed| may_notice(guard, wanted, *seed));
+fn catch(wanted: &Wanted, guard: Guard) -> Caught {
+    let seeds = || (wanted.from..).take(CANDIDATES_MAX).filter(|seed| may_notice(guard, wanted, *seed));
     let first = |first_seed: u64, asserting: bool| {
         guard::assert_nothing(!asserting);
         let mut rest = seeds().take(wanted.seeds as usize).skip_while(|seed| *seed < first_seed);
@@ -95,13 +87,11 @@ fn catch(wanted: &Wanted, guard: Guard, from: u64) -> Caught {
     let after = |caught: &Option<(u64, Violation)>| {
         caught.as_ref().map(|(last, _)| seeds().take_while(|seed| seed <= last).count() as u64)
     };
-    let caught = first(from, wanted.asserting);
+    let caught = first(wanted.from, true);
     // A seed that passes while the nodes check their assertions also passes without them. A violation that is noticed
     // from outside is noticed in both cases.
     let after_without = match &caught {
-        Some((seed, violation)) if wanted.asserting && violation.property == runs::ASSERTIONS => {
-            after(&first(*seed, false))
-        }
+        Some((seed, violation)) if violation.property == runs::ASSERTIONS => after(&first(*seed, false)),
         caught => after(caught),
     };
     let by = caught.as_ref().map_or("nobody".to_string(), |(seed, violation)| {
@@ -153,24 +143,4 @@ fn violation_without(guard: Guard, wanted: &Wanted, seed: u64) -> Option<Violati
     let without = runs::run(seed, load, Readers::None).verdict.err();
     guard::remove(None);
     without.filter(|_| runs::run(seed, load, Readers::None).verdict.is_ok())
-}
-
-/// Prints one line for a guard. Returns false if more than half of the starts missed the guard, with the nodes'
-/// assertions or without.
-fn report(guard: Guard, caught: &mut [Caught], wanted: &Wanted) -> bool {
-    let shown = |after: u64| if after > wanted.seeds { format!(">{}", wanted.seeds) } else { after.to_string() };
-    let median = caught.len() / 2;
-    let mut figures = |after: fn(&Caught) -> Option<u64>| {
-        caught.sort_by_key(|caught| after(caught).unwrap_or(u64::MAX));
-        let at = |rank: usize| after(&caught[rank]).unwrap_or(u64::MAX);
-        let range = match caught.len() {
-            1 => shown(at(0)),
-            starts => format!("{} ({} to {})", shown(at(median)), shown(at(0)), shown(at(starts - 1))),
-        };
-        (range, at(median) <= wanted.seeds)
-    };
-    let (without, is_caught_without) = figures(|caught| caught.after_without);
-    let (with, is_caught) = figures(|caught| caught.after);
-    println!("{:<28} {with:<18} {without:<20} {}", format!("{guard:?}"), caught[median].by);
-    is_caught && is_caught_without
 }
