@@ -86,6 +86,10 @@ impl PressureClient {
         }
     }
 
+    pub fn reset(self) {
+        self.socket.discard_output_at_close();
+    }
+
     /// Whether the run must go on for this client.
     pub fn is_awaited(&self) -> bool {
         matches!(self.group.behavior, Behavior::Steady | Behavior::Pipelines | Behavior::Parallel)

@@ -42,6 +42,8 @@ const TICK: Time = MILLI;
 const MOMENT: Time = SECOND;
 /// A run ends before the deadlines for an incomplete request and an unread answer.
 const RUN_MAX: Time = 28 * SECOND;
+/// Covers a stall of consensus, its backlog, and the sweeps after a shortage.
+const IDLE_AFTER: Time = 10 * SECOND;
 /// One after the other, at most three slow uploads would end within a run.
 const SLOW_UPLOADS_MIN: usize = 6;
 /// The timed clients have a machine of their own, so they share no link with the load.
@@ -91,7 +93,16 @@ impl PressureRun {
         let mut pipelines =
             self.clients.iter().filter(|client| client.group.behavior == Behavior::Pipelines).peekable();
         let has_survivor = pipelines.peek().is_none() || pipelines.any(|client| client.failure.is_none());
-        ensure(OWN_WAIT_IS_EXCUSED, has_survivor, || "the node has ended all clients of a circle".into())
+        ensure(OWN_WAIT_IS_EXCUSED, has_survivor, || "the node has ended all clients of a circle".into())?;
+        self.check_idle()
+    }
+
+    /// All clients vanish, also those that wait for memory. The node must then keep nothing for them.
+    fn check_idle(&mut self) -> Verdict {
+        self.clients.drain(..).for_each(PressureClient::reset);
+        (0..IDLE_AFTER / TICK).try_for_each(|_| self.tick())?;
+        self.node.expect_idle(self.now);
+        self.tick()
     }
 
     fn tick(&mut self) -> Verdict {
@@ -103,8 +114,9 @@ impl PressureRun {
         kernel.advance(self.now);
         drop(kernel);
         for (remote, cause) in self.node.run(self.now)? {
-            let client = self.clients.iter_mut().find(|client| client.address == remote).expect("it has connected");
-            client.eviction = Some(cause);
+            if let Some(client) = self.clients.iter_mut().find(|client| client.address == remote) {
+                client.eviction = Some(cause);
+            }
         }
         let used_bytes = self.node.used_bytes();
         ensure(MEMORY_HOLDS, used_bytes < MEMORY_BYTES, || format!("the node uses {} MiB", used_bytes >> 20))?;

@@ -169,6 +169,12 @@ impl PressedNode {
         self.resident_bytes() + self.kernel.lock().socket_bytes(PROCESS) as u64
     }
 
+    /// Each loop takes a turn in the next tick, and asserts that it keeps nothing for clients.
+    pub fn expect_idle(&mut self, now: Time) {
+        self.context.is_idle = true;
+        self.loops.values_mut().for_each(|pressed| pressed.wakes_at = now);
+    }
+
     /// Runs one tick. Returns the clients that the node has closed to free their memory.
     pub fn run(&mut self, now: Time) -> Result<Vec<(SocketAddr, EvictionCause)>, Violation> {
         if now.is_multiple_of(MEMORY_SAMPLE_INTERVAL) {
