@@ -27,6 +27,8 @@ const CALM_SWEEPS: u32 = 30;
 const FREED_MEMORY_RETRY: Duration = Duration::from_millis(2);
 /// The loop measures a socket after it has written this much to it.
 const UNMEASURED_BYTES_MAX: u64 = 32 * 1024;
+/// A quick client nearby has filled its socket within this time after its upload began to wait.
+const SOCKET_FILL_TIME: Duration = Duration::from_millis(2);
 /// An upload loses its place after this many sweeps without progress.
 const STALLED_UPLOAD_SWEEPS: u32 = 5;
 
@@ -39,6 +41,8 @@ pub struct ClientMemory {
     pub progress: ClientProgress,
     /// `Some` at least while `awaits_turn` or `has_had_slow_turn` is set. Only a queued upload is resumed.
     upload: Option<UploadTicket>,
+    /// When the last upload has got its ticket.
+    queued_at: Option<Instant>,
     /// A sweep has found the upload arriving slowly at the front of the queue.
     has_had_slow_turn: bool,
     /// A request of the client has exceeded [`MODERATE_BYTES`].
@@ -210,7 +214,10 @@ impl Backpressure {
     /// Whether the client's upload may go on. The first call queues it.
     fn has_turn(&mut self, id: ConnectionId, memory: &mut ClientMemory, pending: &PendingInput) -> bool {
         let class = memory.upload_class(pending, &self.ledger.port);
-        let upload = memory.upload.get_or_insert_with(|| self.uploads.begin(id, pending.request_number, class));
+        let upload = memory.upload.get_or_insert_with(|| {
+            memory.queued_at = Some(raftkv_clock::instant());
+            self.uploads.begin(id, pending.request_number, class)
+        });
         self.uploads.set_class(id, upload, class);
         let has_turn = self.uploads.admits(id, class, self.ledger.own_request_bytes(memory.counted), &self.ledger.port);
         if !has_turn {
@@ -250,7 +257,7 @@ impl Backpressure {
         Some(if self.ledger.loops > 1 && self.has_waiting_clients() { now + FREED_MEMORY_RETRY } else { sweep_at })
     }
 
-    fn sweep_client(&mut self, id: ConnectionId, connection: &mut OpenConnection) {
+    fn sweep_client(&mut self, now: Instant, id: ConnectionId, connection: &mut OpenConnection) {
         connection.transport.socket.limit_buffers(self.socket_limit);
         let had_content = connection.memory.kernel.bytes() > 0;
         if had_content || connection.readable || !connection.writable {
@@ -269,6 +276,7 @@ impl Backpressure {
             kernel: memory.kernel,
             awaits_turn: memory.has_waiting_upload(),
             wait_sweeps: memory.wait_sweeps,
+            has_just_queued: memory.queued_at.is_some_and(|at| now < at + SOCKET_FILL_TIME),
             request_number: pending.request_number,
             owed_bytes: owes_input.then_some(pending.incomplete_bytes),
             has_blocked_output,
@@ -398,7 +406,7 @@ impl ConnectionTable {
         for id in self.slots.ids() {
             if let Some(connection) = self.slots.get_mut(id).filter(|connection| !connection.is_peer()) {
                 let has_awaited_turn = connection.memory.awaits_turn;
-                backpressure.sweep_client(id, connection);
+                backpressure.sweep_client(self.now, id, connection);
                 if has_awaited_turn && !connection.memory.awaits_turn {
                     ended_waits.push(id);
                 }

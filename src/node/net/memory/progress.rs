@@ -89,6 +89,8 @@ pub struct Observation {
     /// The node leaves input in the socket for lack of memory, and has done so at this many earlier sweeps in a row.
     pub awaits_turn: bool,
     pub wait_sweeps: u32,
+    /// The wait is so new that even a quick client may not have filled its socket yet.
+    pub has_just_queued: bool,
     pub request_number: u64,
     /// The arrived bytes of the request, if the node waits for its rest.
     pub owed_bytes: Option<usize>,
@@ -146,7 +148,8 @@ impl ClientProgress {
     /// Judges a waiting upload. Hundreds of slow ones would hold up a quick client for long, if each first needed a turn to show its
     /// rate. A quick client fills its socket at once. A small socket shows nothing, so the client's last upload counts too.
     fn seems_slow(&self, last: &Observation, now: &Observation) -> bool {
-        let is_filling = last.read_bytes == now.read_bytes && last.kernel.input_bytes < now.kernel.input_bytes;
+        let has_grown = last.read_bytes == now.read_bytes && last.kernel.input_bytes < now.kernel.input_bytes;
+        let is_filling = has_grown && !last.has_just_queued;
         last.awaits_turn && (is_filling || self.was_slow.unwrap_or(now.wait_sweeps >= FIRST_UPLOAD_WAIT_SWEEPS))
     }
 
@@ -189,6 +192,18 @@ mod tests {
             });
         }
         (progress.sweeps_without_sending, progress.read_silence.sweeps)
+    }
+
+    #[test]
+    fn a_socket_that_a_sweep_finds_half_full_at_the_start_of_a_wait_makes_no_upload_slow() {
+        for has_just_queued in [true, false] {
+            let mut progress = ClientProgress::default();
+            for (input_bytes, has_just_queued) in [(20_000, has_just_queued), (32_000, false), (32_000, false)] {
+                let kernel = KernelMemory { input_bytes, output_bytes: 0 };
+                progress.observe(Observation { kernel, awaits_turn: true, has_just_queued, ..Observation::default() });
+            }
+            assert_eq!(progress.is_slow(0), !has_just_queued);
+        }
     }
 
     #[test]
