@@ -3,7 +3,7 @@
 //!
 //! | client | is closed while |
 //! |---|---|
-//! | has stopped in the middle of a request; HTTP/2 loses only its uploads | uploads take turns, and such clients hold a quarter of the assured budget |
+//! | has stopped in the middle of a request; HTTP/2 loses only its uploads | uploads take turns, not only because of a backlog, and such clients hold a quarter of the assured budget |
 //! | has stopped reading | a reply waits for memory, the node needs borrowed memory back, or the sockets exceed their share |
 //! | any, except a watcher without an upload | clients wait for each other: their requests take so much that no upload can go on |
 //! | any of the HTTP port, except a watcher that holds only a page | open calls take the port far beyond its budget |
@@ -108,7 +108,7 @@ impl Clients {
         };
         // With several loops, each one sees only a part of the stalled clients.
         self.evict_largest(table, EvictionCause::StalledSender, stalled_bytes, |ledger, held_bytes| {
-            ledger.port.must_uploads_take_turns() && held_bytes > port.assured_bytes / 4 / ledger.loops
+            ledger.port.has_lasting_shortage() && held_bytes > port.assured_bytes / 4 / ledger.loops
         });
     }
 
