@@ -91,10 +91,10 @@ impl Raft {
         self.membership.was_member()
     }
 
-    /// Whether the committed entries assign this node's id to another data directory.
-    pub fn is_foreign_in_committed(&self) -> bool {
-        let committed = self.membership.named_at(self.commit).and_then(|(_, members)| members.get(self.config.id));
-        committed.and_then(|own| own.instance).is_some_and(|instance| instance != self.config.instance)
+    /// Whether the committed entries name this node with its data directory.
+    pub fn is_committed_member(&self) -> bool {
+        let own = self.membership.named_at(self.commit).and_then(|(_, members)| members.get(self.config.id));
+        own.is_some_and(|own| own.instance == Some(self.config.instance))
     }
 
     /// On a leader: the data directory that answers for `peer` if the log names another one, and the time since which no other

@@ -177,7 +177,7 @@ impl MembershipManager {
         // The entry of a rejoin may be truncated until it is committed, and the directory must then still be new.
         if self.unrecorded.is_some()
             && cluster.raft().is_member()
-            && !cluster.raft().is_foreign_in_committed()
+            && cluster.raft().is_committed_member()
             && let Some((_, id)) = self.unrecorded.take_if(|(index, _)| *index <= cluster.raft().durable_index())
         {
             effects.record_cluster = Some(id);

@@ -223,6 +223,21 @@ fn a_directory_stays_new_until_its_rejoin_is_committed() {
     assert!(records_cluster(&mut rig, effects));
 }
 
+#[test]
+fn a_directory_stays_new_while_the_committed_members_lack_its_id() {
+    let mut rig = Rig::recovered(Recovered::default(), 0);
+    rig.follow();
+    let mut earlier = members();
+    earlier.voters.remove(0);
+    let lists = [(1, earlier), (2, with_lost_directory())];
+    let mut entries = Vec::from(lists.map(|(index, list)| entry(index, 2, EntryKind::Members, list.encode())));
+    entries.push(joint_entry(3, 2));
+    let effects = rig.append(2, 2, (0, 0), entries, 1);
+    assert_eq!(effects.record_cluster.or(rig.tick().record_cluster), None);
+    let effects = rig.append(2, 2, (3, 2), Vec::new(), 3);
+    assert_eq!(effects.record_cluster.or(rig.tick().record_cluster), Some(ClusterId(1)));
+}
+
 fn awaits_vote(rig: &Rig) -> bool {
     rig.shared.status.conditions.awaits_vote()
 }
