@@ -285,11 +285,13 @@ impl Informer {
         if has_new_trouble || session.longest_wait(world.now) > ETCD_PROBE_MAX {
             stream.checker.on_disturbance();
         }
-        if let Some((event, (_, probed))) = response.events.last().zip(stream.probes.back())
-            && revision_of(event) + BACKLOG_REVISIONS_MIN <= *probed
-        {
+        let latest = response.events.last().zip(stream.probes.back());
+        let lag_revisions = latest.map_or(0, |(event, (_, probed))| probed - revision_of(event));
+        if lag_revisions >= BACKLOG_REVISIONS_MIN {
             stream.probes.clear();
             stream.checker.on_disturbance();
+        } else if lag_revisions > 0 {
+            stream.checker.on_lag(world.now);
         }
         let Some(response) = stream.checker.join_fragments(response)? else { return Ok(()) };
         stream.checker.on_response(&world.checks, &response, if has_full_disk { world.now } else { troubled_at })?;

@@ -266,6 +266,11 @@ impl WatchChecker {
         self.watches.values_mut().try_for_each(|watch| watch.on_progress(checks, revision))
     }
 
+    /// As in etcd, a progress request gets no answer while a watch of its stream is behind.
+    pub fn on_lag(&mut self, now: Time) {
+        self.awaited_progress.iter_mut().for_each(|outset| outset.at = now);
+    }
+
     /// The node may have dropped the progress requests so far, and the position of its search.
     pub fn on_disturbance(&mut self) {
         self.awaited_progress.clear();
