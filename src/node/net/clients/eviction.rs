@@ -108,7 +108,7 @@ impl Clients {
         };
         // With several loops, each one sees only a part of the stalled clients.
         self.evict_largest(table, EvictionCause::StalledSender, stalled_bytes, |ledger, held_bytes| {
-            ledger.port.has_lasting_shortage() && held_bytes > port.assured_bytes / 4 / ledger.loops
+            ledger.has_lasting_shortage() && held_bytes > port.assured_bytes / 4 / ledger.loops
         });
     }
 

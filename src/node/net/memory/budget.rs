@@ -114,12 +114,6 @@ impl PortMemory {
         self.request_bytes >= self.assured_bytes / 4 + self.request_loan_bytes
     }
 
-    /// Whether uploads must still take turns once consensus has taken the backlog. Otherwise the shortage ends by itself.
-    pub fn has_lasting_shortage(&self) -> bool {
-        let request_bytes = self.request_bytes.saturating_sub(self.backlog_bytes);
-        PortMemory { request_bytes, ..*self }.must_uploads_take_turns()
-    }
-
     /// The requests that each of so many clients may have in the node without waiting for its turn.
     pub fn small_requests_bytes(&self, clients: usize) -> usize {
         (self.budget_bytes / 8 / clients.max(1)).clamp(lowered!(SMALL_REQUESTS_BYTES_MIN), SMALL_CLIENT_BYTES)
@@ -233,13 +227,6 @@ impl PortMemory {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_shortage_that_only_a_backlog_causes_does_not_last() {
-        let port = |backlog_bytes| PortMemory { request_bytes: 300, backlog_bytes, ..PortMemory::unused(800) };
-        assert!(port(101).must_uploads_take_turns());
-        assert_eq!([0, 100, 101].map(|bytes| port(bytes).has_lasting_shortage()), [true, true, false]);
-    }
 
     #[test]
     fn large_replies_leave_memory_for_moderate_ones_and_reads_leave_it_for_watchers() {

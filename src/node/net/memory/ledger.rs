@@ -79,6 +79,14 @@ impl MemoryLedger {
         self.port.is_short() && used_bytes >= self.least_used_bytes + UNMEASURED_GROWTH_BYTES
     }
 
+    /// Whether uploads must still take turns once consensus has taken the backlog. Otherwise the shortage ends by itself.
+    /// A loan that the node needs back does not count.
+    pub fn has_lasting_shortage(&self) -> bool {
+        let request_bytes = self.port.request_bytes.saturating_sub(self.port.backlog_bytes);
+        let later = PortMemory { request_bytes, request_loan_bytes: self.granted_request_bytes, ..self.port };
+        self.port.must_uploads_take_turns() && later.must_uploads_take_turns()
+    }
+
     /// Whether the replies still hold a loan that the node needs back.
     pub fn owes_memory(&self) -> bool {
         self.port.reply_loan_bytes > self.granted_reply_bytes
@@ -207,6 +215,16 @@ mod tests {
             }
         }
         other_mib + counted.request_bytes / MIB
+    }
+
+    #[test]
+    fn a_shortage_lasts_unless_a_backlog_or_a_granted_loan_explains_it() {
+        let lasts = |(backlog_bytes, granted_request_bytes)| {
+            let port =
+                PortMemory { request_bytes: 2000, request_loan_bytes: 1400, backlog_bytes, ..PortMemory::unused(800) };
+            MemoryLedger { port, granted_request_bytes, ..MemoryLedger::default() }.has_lasting_shortage()
+        };
+        assert_eq!([(0, 1400), (500, 1400), (500, 0), (1900, 0)].map(lasts), [true, false, true, false]);
     }
 
     #[test]
