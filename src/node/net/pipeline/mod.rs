@@ -262,6 +262,9 @@ impl RequestPipeline {
     fn refuse_behind_script(&mut self, admission: &mut Admission) {
         let message = "an earlier script of this connection may still take effect; try again on a new connection";
         self.requests.refuse_waiting(&Error::new(ErrorCode::Busy, message), admission);
+        if let ConnectionProtocol::Redis(resp) = &mut self.protocol {
+            resp.on_refusing_all();
+        }
     }
 
     /// Writes a Pub/Sub message to a subscriber, after the replies to all earlier requests.

@@ -58,7 +58,7 @@ impl RequestPipeline {
     /// open, or if the input does not begin with a simple get.
     #[inline(always)]
     pub(crate) fn simple_gets(&mut self) -> Option<SimpleGets<'_>> {
-        if self.phase.is_closing() || !self.requests.is_idle() {
+        if self.phase.is_closing() || self.has_script_in_doubt || !self.requests.is_idle() {
             return None;
         }
         let RequestPipeline { protocol, input, requests, limits, whole_key, unconfirmed_from, .. } = self;

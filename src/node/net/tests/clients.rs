@@ -53,6 +53,24 @@ fn lines_and_frames_are_served_on_one_port() {
     assert_eq!(lines.rest_text(), raftkv_wire::HELP);
 }
 
+#[test]
+fn a_command_that_waits_in_the_socket_behind_a_script_in_doubt_is_refused_before_the_close() {
+    let node = Node::alone(NetLimits::default());
+    let mut client = node.connect();
+    client.write("*3\r\n$4\r\nEVAL\r\n$1\r\ns\r\n$1\r\n0\r\n");
+    let (origin, _) = node.request();
+    client.write("*2\r\n$4\r\nINCR\r\n$1\r\nk\r\n");
+    node.assert_alive();
+    let reply = Reply::refused(ErrorCode::OutcomeUnknown, "late", None);
+    node.send(ToNet::Reply { origin, ready: Moment::ZERO, reply });
+    let answers = client.rest_text();
+    assert_eq!(
+        ["outcome_unknown", "on a new connection"].map(|text| answers.matches(text).count()),
+        [1, 1],
+        "{answers}"
+    );
+}
+
 /// The manual promises this. The tests of `replica` check the replies of consensus.
 #[test]
 fn a_refusal_by_the_net_thread_names_no_leader() {

@@ -83,6 +83,8 @@ pub struct Resp {
     /// See [`RespHost::count_listing`].
     listing_bytes: usize,
     is_node_stopping: bool,
+    /// The node refuses all further requests, and closes the connection after the last answer.
+    is_refusing_all: bool,
 }
 
 /// A command that waits for the answer to its request.
@@ -130,6 +132,7 @@ impl Resp {
             follow_up: None,
             listing_bytes: 0,
             is_node_stopping: false,
+            is_refusing_all: false,
         }
     }
 
@@ -150,6 +153,11 @@ impl Resp {
     /// Notes that the node has begun to stop, so the stop may be the cause of later errors.
     pub fn on_node_stopping(&mut self) {
         self.is_node_stopping = true;
+    }
+
+    /// Notes that the node refuses all further requests. No error needs to close the connection early then.
+    pub fn on_refusing_all(&mut self) {
+        self.is_refusing_all = true;
     }
 
     /// The only answer to a client whose connection the node refuses, for example at the limit on connections.
@@ -359,7 +367,7 @@ impl Resp {
             PendingCommand::Paged(paged) => Ok(paged.on_result(self, &reply.result)),
             PendingCommand::Selection(selection) => match &reply.result {
                 // Some clients ignore an error, and never select again. After a closed connection, they connect and select again.
-                Err(error) if is_transient(error.code) => return ReplyRemainder::Close,
+                Err(error) if is_transient(error.code) && !self.is_refusing_all => return ReplyRemainder::Close,
                 Err(error) if error.code == ErrorCode::PermissionDenied => Err(RespValue::Error(
                     "NOPERM the user lacks the rights for the databases 1 to 15; see raftkv manual redis".into(),
                 )),

@@ -152,17 +152,17 @@ fn an_error_for_a_pipeline_holds_for_each_of_its_scripts() {
 #[test]
 fn each_request_behind_a_script_whose_outcome_is_unknown_is_refused_before_the_close() {
     let (set_start, set_end) = ("*3\r\n$3\r\nSET\r\n$1\r\na\r\n", "$1\r\n1\r\n");
-    let sets = [set_start, set_end].concat().repeat(2) + set_start;
+    let commands = [set_start, set_end, set_start, set_end, "*2\r\n$6\r\nSELECT\r\n$1\r\n1\r\n", set_start].concat();
     // The requests behind a new script are not decoded before its reply.
     for script in ["s", "new"] {
         let mut talk = scripting(PIPELINES_LEVEL);
-        talk.says(eval(script) + &sets).reply(0, Reply::refused(ErrorCode::OutcomeUnknown, "late", None));
+        talk.says(eval(script) + &commands).reply(0, Reply::refused(ErrorCode::OutcomeUnknown, "late", None));
         let mut heard = talk.hears();
         assert_eq!(talk.pipeline.finished(), None, "a request is incomplete");
         assert_eq!(talk.says(set_end).asks(), [""; 0]);
         heard += &talk.hears();
-        let counts = ["outcome_unknown", "on a new connection"].map(|text| heard.matches(text).count());
-        assert_eq!(counts, [1, 3], "{heard}");
+        let counts = ["outcome_unknown", "on a new connection", "\r\n"].map(|text| heard.matches(text).count());
+        assert_eq!(counts, [1, 3, 5], "{heard}");
         assert_eq!(talk.pipeline.finished(), Some(CloseReason::ScriptInDoubt));
         assert_eq!((talk.admission.requests(), talk.pipeline.requests.held_bytes()), (0, 0));
     }
