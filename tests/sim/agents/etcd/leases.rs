@@ -86,9 +86,10 @@ impl EtcdCall {
             let LeaseKeepAliveResponse { header, id, ttl } = decode(message);
             self.outset.revision_in(checks, header)?;
             let asked = unanswered.iter().position(|asked| *asked == id).map(|position| unanswered.remove(position));
-            ensure(PROPERTY, asked.is_some() && self.had_ttl(checks, id, |stored| stored.unwrap_or(0) == ttl), || {
-                format!("the keep-alives for {ids:?} got {ttl} s for {id}")
-            })?;
+            // One entry may end a lease, refuse its keep-alive, and grant its id again.
+            let may_be_between = ttl == 0 && checks.early.reused_ids.contains(&id);
+            let fits = may_be_between || self.had_ttl(checks, id, |stored| stored.unwrap_or(0) == ttl);
+            ensure(PROPERTY, asked.is_some() && fits, || format!("the keep-alives for {ids:?} got {ttl} s for {id}"))?;
             self.promise(checks, id, ttl)?;
         }
         ensure(PROPERTY, unanswered.is_empty(), || format!("the keep-alives for {unanswered:?} got no answer"))
