@@ -25,8 +25,10 @@ impl Clients {
         self.notifications.check_invariants();
         self.watches.check_invariants(wakes_at);
         self.reserve.check_invariants(table);
-        let has_work = self.watches.engine.has_work() || !self.notifications.is_empty();
-        assert_eq!(self.has_work(), has_work, "whether watchers or subscribers keep the loop awake");
+        let has_work = self.watches.engine.has_work()
+            || !self.notifications.is_empty()
+            || self.dispatcher.has_suspended_requests();
+        assert_eq!(self.has_work(), has_work, "whether watchers, subscribers or waiting requests keep the loop awake");
         // A stopping loop drops requests without freeing their charges.
         if self.phase == LoopPhase::Stopping {
             return;

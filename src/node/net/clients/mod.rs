@@ -229,10 +229,10 @@ impl Clients {
         }
     }
 
-    /// Whether the next turn has changes to send to watchers, or notifications to send to subscribers.
+    /// Whether the next turn has changes to send to watchers, notifications to send to subscribers, or requests to admit.
     #[inline]
     pub fn has_work(&self) -> bool {
-        self.watches.has_work() || !self.notifications.is_empty()
+        self.watches.has_work() || !self.notifications.is_empty() || self.dispatcher.has_suspended_requests()
     }
 
     /// The next time at which the clients need a turn, even without an event.

@@ -100,11 +100,7 @@ impl Dispatcher {
         assert_eq!(entries, waiting_clients, "the ordered connections in the fair queues");
         // A request that fits its window needs another turn at once, because no reply may come to wake the loop.
         if let Some(class) = self.scheduler.admissible_class() {
-            assert!(
-                self.awaits_input && !table.is_idle(),
-                "{class:?} wait although their window has capacity; awaits input: {}",
-                self.awaits_input
-            );
+            assert!(self.has_suspended_requests(), "{class:?} wait although their window has capacity");
         }
         let gauge = self.counters.waiting_requests.load(std::sync::atomic::Ordering::Relaxed);
         assert!(

@@ -137,6 +137,12 @@ impl Dispatcher {
         self.awaits_input = false;
     }
 
+    /// Whether requests wait only for the next turn. The connection for which admission was suspended may have nothing more to do.
+    #[inline]
+    pub fn has_suspended_requests(&self) -> bool {
+        self.awaits_input && self.scheduler.admissible_class().is_some()
+    }
+
     /// Admits requests from the fair queues, as far as the windows have capacity. Reads the `clock` only if a request
     /// waits, or if a window is measuring the delay of a request.
     #[inline]

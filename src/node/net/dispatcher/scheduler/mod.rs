@@ -150,6 +150,14 @@ impl<W> Scheduler<W> {
         self.needs_tick
     }
 
+    /// A class whose next waiters would fit into its window.
+    pub fn admissible_class(&self) -> Option<RequestClass> {
+        RequestClass::ALL.into_iter().find(|class| {
+            let ClassState { window, queue, .. } = &self.classes[*class as usize];
+            queue.next_cost().is_some_and(|cost| window.has_capacity(cost))
+        })
+    }
+
     /// Resizes the windows, and detects stalls. Call this method before and after each series of calls to
     /// [`Scheduler::next`].
     pub fn tick(&mut self, now: Moment, cluster_second: u64, objective: Objective) {
@@ -209,14 +217,6 @@ impl<W> Scheduler<W> {
 impl<W> Scheduler<W> {
     pub fn waiters(&self) -> impl Iterator<Item = &W> {
         self.classes.iter().flat_map(|class| class.queue.iter())
-    }
-
-    /// A class whose next waiters would fit into its window.
-    pub fn admissible_class(&self) -> Option<RequestClass> {
-        RequestClass::ALL.into_iter().find(|class| {
-            let ClassState { window, queue, .. } = &self.classes[*class as usize];
-            queue.next_cost().is_some_and(|cost| window.has_capacity(cost))
-        })
     }
 
     /// `charges` has the charge of each request without a reply.

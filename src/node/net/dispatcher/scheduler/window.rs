@@ -87,6 +87,12 @@ impl AdmissionWindow {
         (cost <= EXPRESS_COST_MAX && self.express_in_flight + cost <= EXPRESS_ALLOWANCE).then_some(WindowPart::Express)
     }
 
+    /// Like [`AdmissionWindow::find_capacity`], but changes nothing.
+    pub fn has_capacity(&self, cost: u64) -> bool {
+        self.in_flight + cost.min(self.charge_max) <= self.limit
+            || (cost <= EXPRESS_COST_MAX && self.express_in_flight + cost <= EXPRESS_ALLOWANCE)
+    }
+
     /// Charges a request to `part`. The regular part may exceed its limit. For the express part, the caller must first
     /// check `find_capacity`.
     #[inline]
@@ -132,12 +138,6 @@ impl AdmissionWindow {
 impl AdmissionWindow {
     pub fn is_timing(&self) -> bool {
         self.control.as_ref().is_some_and(DelayControl::is_timing)
-    }
-
-    /// Like [`AdmissionWindow::find_capacity`], but changes nothing.
-    pub fn has_capacity(&self, cost: u64) -> bool {
-        self.in_flight + cost.min(self.charge_max) <= self.limit
-            || (cost <= EXPRESS_COST_MAX && self.express_in_flight + cost <= EXPRESS_ALLOWANCE)
     }
 
     /// `charges` has the charge of each request without a reply, also for the other windows.
