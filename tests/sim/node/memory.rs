@@ -31,10 +31,6 @@ pub struct MemoryFigures {
     pub filled_percent: u64,
 }
 
-pub(super) fn state_bytes_of(store: &raftkv_kv::Store) -> u64 {
-    store.view().bytes() + store.view().history().map_or(0, |history| history.stored_bytes())
-}
-
 impl ModelledMemory {
     pub fn new(limit_bytes: u64) -> ModelledMemory {
         ModelledMemory(Mutex::new(MemoryFigures { limit_bytes, ..MemoryFigures::default() }))

@@ -5,7 +5,6 @@ use raftkv_replica::jobs::NodeRequest;
 use raftkv_workers::wal::WalEvent;
 
 use super::Seen;
-use super::memory::state_bytes_of;
 use crate::checkers::retention::{Decision, decisions_in};
 use crate::checkers::transactions::CommitPosition;
 use crate::checkers::{completeness, durable, lease, levels, members, memory, state};
@@ -178,7 +177,7 @@ impl World {
         let Some(running) = node.running() else { return Ok(()) };
         let replica = running.replica();
         let store = replica.store();
-        let (data_bytes, state_bytes) = (store.view().bytes(), state_bytes_of(&store));
+        let (data_bytes, state_bytes) = (store.view().bytes(), store.view().data_and_history_bytes());
         let log_bytes = replica.log_bytes().0 as u64;
         let (limit_bytes, touched_bytes) = node.memory.change(|figures| {
             figures.touched_bytes += state_bytes.saturating_sub(figures.state_bytes);

@@ -9,7 +9,6 @@ use raftkv_workers::assembly::{AssembledCore, assemble, members_at_start};
 use raftkv_workers::host::memory_watch::MemoryWatch;
 
 use super::history::StateOrigin;
-use super::memory::state_bytes_of;
 use super::scripts::NoLua;
 use super::{Actors, CLUSTER_NAME, Channels, Running, Seen, log_terms};
 use crate::checkers::backups::check_time;
@@ -86,7 +85,7 @@ impl World {
             self.tally.count(Fault::StartRefused);
             return self.causes_after(at, DiskStep::Other).check_start_without_members();
         }
-        let loaded_bytes = log.state.as_ref().map_or(0, |state| state_bytes_of(&state.store));
+        let loaded_bytes = log.state.as_ref().map_or(0, |state| state.store.view().data_and_history_bytes());
         self.nodes[at].memory.change(|figures| figures.state_bytes = loaded_bytes);
         log.snapshots.part_bytes = self.plan.snapshots.part_bytes;
         if !self.checks.has_two_histories {

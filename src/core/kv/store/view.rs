@@ -202,6 +202,11 @@ impl<'a> View<'a> {
         self.store.records.bytes() + self.store.expiries.bytes()
     }
 
+    /// The memory of the data and of the stored history.
+    pub fn data_and_history_bytes(self) -> u64 {
+        self.bytes() + self.history().map_or(0, History::stored_bytes)
+    }
+
     pub fn get(self, key: &[u8]) -> Option<&'a Record> {
         self.records().get(key)
     }

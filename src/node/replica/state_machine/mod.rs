@@ -112,10 +112,8 @@ impl StateMachine {
         self.shared.served.store().view().bytes()
     }
 
-    /// The memory of the data and of the stored history.
     pub fn data_and_history_bytes(&self) -> u64 {
-        let store = self.store();
-        store.view().bytes() + store.view().history().map_or(0, |history| history.stored_bytes())
+        self.store().view().data_and_history_bytes()
     }
 
     pub fn has_had_users(&self) -> bool {

@@ -34,7 +34,7 @@ impl QuotaBalance {
             plain_bytes: view.bytes()
                 + history.map_or(0, |history| history.plain_bytes_after(view.first_uncompacted())),
             quota_bytes,
-            stored_bytes: view.bytes() + history.map_or(0, |history| history.stored_bytes()),
+            stored_bytes: view.data_and_history_bytes(),
             memory,
         }
     }
