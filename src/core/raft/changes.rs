@@ -82,8 +82,7 @@ impl Raft {
 
     /// Whether the log names this node with its data directory.
     pub fn is_member(&self) -> bool {
-        let own = self.membership.current().get(self.config.id);
-        own.is_some_and(|own| own.instance == Some(self.config.instance))
+        self.is_among(self.membership.current())
     }
 
     /// Whether any entry of the log names this node with its data directory.
@@ -93,8 +92,11 @@ impl Raft {
 
     /// Whether the committed entries name this node with its data directory.
     pub fn is_committed_member(&self) -> bool {
-        let own = self.membership.named_at(self.commit).and_then(|(_, members)| members.get(self.config.id));
-        own.is_some_and(|own| own.instance == Some(self.config.instance))
+        self.membership.named_at(self.commit).is_some_and(|(_, members)| self.is_among(members))
+    }
+
+    fn is_among(&self, members: &Members) -> bool {
+        members.get(self.config.id).is_some_and(|own| own.instance == Some(self.config.instance))
     }
 
     /// On a leader: the data directory that answers for `peer` if the log names another one, and the time since which no other
