@@ -406,9 +406,11 @@ fn another_address_gets_the_remaining_capacity_only_after_the_next_read_of_a_res
     context.ask(CallTag { call: 1, part: 0 }, Default::default(), larger);
     reply(&mut dispatcher, origins[0], Outcome::Put { revision: Revision(1) });
     assert!(matches!(free_capacity(&mut dispatcher, origins[1], &mut connections)[..], [(_, Request::WriteGroup(_))]));
+    assert!(dispatcher.has_suspended_requests(), "no reply may come to wake the loop");
     dispatcher.begin_turn();
     dispatcher.admit_waiting(|| Moment(200), &mut connections);
     assert!(matches!(&requests(&mut dispatcher)[..], [(_, Request::WriteGroup(group))] if group.cost_bytes() > 1000));
+    assert!(!dispatcher.has_suspended_requests());
 }
 
 #[test]

@@ -154,7 +154,7 @@ impl<W> Scheduler<W> {
     pub fn admissible_class(&self) -> Option<RequestClass> {
         RequestClass::ALL.into_iter().find(|class| {
             let ClassState { window, queue, .. } = &self.classes[*class as usize];
-            queue.next_cost().is_some_and(|cost| window.has_capacity(cost))
+            queue.next_cost().is_some_and(|cost| window.part_with_capacity(cost).is_some())
         })
     }
 

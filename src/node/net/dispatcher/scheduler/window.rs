@@ -78,19 +78,22 @@ impl AdmissionWindow {
     /// Finds a part of the window with capacity for this `cost`. Returns `None` if the request must wait.
     #[inline]
     pub fn find_capacity(&mut self, cost: u64) -> Option<WindowPart> {
+        let part = self.part_with_capacity(cost);
+        if part != Some(WindowPart::Regular)
+            && let Some(control) = &mut self.control
+        {
+            control.on_full();
+        }
+        part
+    }
+
+    /// Like [`AdmissionWindow::find_capacity`], but does not tell the delay control that the window is full.
+    #[inline]
+    pub fn part_with_capacity(&self, cost: u64) -> Option<WindowPart> {
         if self.in_flight + cost.min(self.charge_max) <= self.limit {
             return Some(WindowPart::Regular);
         }
-        if let Some(control) = &mut self.control {
-            control.on_full();
-        }
         (cost <= EXPRESS_COST_MAX && self.express_in_flight + cost <= EXPRESS_ALLOWANCE).then_some(WindowPart::Express)
-    }
-
-    /// Like [`AdmissionWindow::find_capacity`], but changes nothing.
-    pub fn has_capacity(&self, cost: u64) -> bool {
-        self.in_flight + cost.min(self.charge_max) <= self.limit
-            || (cost <= EXPRESS_COST_MAX && self.express_in_flight + cost <= EXPRESS_ALLOWANCE)
     }
 
     /// Charges a request to `part`. The regular part may exceed its limit. For the express part, the caller must first
