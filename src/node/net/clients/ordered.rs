@@ -301,12 +301,8 @@ impl OrderedPort {
             && !pipeline.requests.has_output()
             && !pipeline.requests.has_work(admission);
         if let Some(reason) = pipeline.finished().or(is_left_over.then_some(CloseReason::Stopping)) {
-            // The rest of the client's pipeline may have waited in the socket, and needs its refusals too.
-            if reason == CloseReason::ScriptInDoubt
-                && phase == LoopPhase::Running
-                && connection.readable
-                && pipeline.wants_input()
-            {
+            // A drain ends only between two requests. The rest of the client's pipeline may have waited in the socket.
+            if phase == LoopPhase::Running && connection.readable && pipeline.wants_input() {
                 return NextStep::Read;
             }
             if pipeline.input.has_ended() {

@@ -3,7 +3,7 @@
 use bytes::BytesMut;
 use raftkv_api::CloseReason;
 use raftkv_base::limits::POLL_WAIT_MAX;
-use raftkv_interthread::events::{Deliver, FromNet, Origin, PeerCredit, ToNet};
+use raftkv_interthread::events::{Deliver, DrainCause, FromNet, Origin, PeerCredit, ToNet};
 use raftkv_tls::{Certificates, TlsFiles, TlsMode};
 use raftkv_wire::{Hello, HelloReply, PeerFrame};
 
@@ -436,6 +436,29 @@ fn a_client_with_unread_input_gets_its_last_reply_and_the_end_at_a_stop() {
             .any(|(_, open)| matches!(open.role, ConnectionRole::Lingering { .. }) && !open.readable)
     });
     assert_eq!(client.rest_text(), "last\n");
+}
+
+#[test]
+fn a_removed_node_serves_the_request_that_waits_in_the_socket_before_it_closes() {
+    let mut stepped = Stepped::start(NetLimits { connection_requests_max: 1, ..NetLimits::default() });
+    let mut client = Client::connect(stepped.address);
+    client.write("GET a\n");
+    let origin = stepped.next_request();
+    client.write("GET b\n");
+    while !stepped.net.table().iter().any(|(_, open)| open.as_ordered().is_some() && open.readable) {
+        stepped.net.turn().unwrap();
+    }
+    let reply =
+        |origin, text: &str| ToNet::Reply { origin, ready: Moment::ZERO, reply: value(&text.to_string().into()) };
+    crate::send_all(&stepped.mailbox, &mut vec![reply(origin, "first"), ToNet::DrainClients(DrainCause::Removed)]);
+    let is_dismissed = |stepped: &Stepped| stepped.net.counters().closed(CloseReason::Dismissed) > 0;
+    while !is_dismissed(&stepped) {
+        stepped.net.turn().unwrap();
+        if let Ok(FromNet::Request { origin, .. }) = stepped.from_net.try_recv() {
+            crate::send_all(&stepped.mailbox, &mut vec![reply(origin, "second")]);
+        }
+    }
+    assert_eq!(client.rest_text(), "first\nsecond\n");
 }
 
 #[test]
