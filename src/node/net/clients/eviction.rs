@@ -3,10 +3,12 @@
 //!
 //! | client | is closed while |
 //! |---|---|
-//! | has stopped in the middle of a request; HTTP/2 loses only its uploads | uploads take turns, not only because of a backlog, and such clients hold a quarter of the assured budget |
+//! | has stopped in the middle of a request | memory is so short that uploads take turns, and such clients hold a quarter of the assured budget |
 //! | has stopped reading | a reply waits for memory, the node needs borrowed memory back, or the sockets exceed their share |
 //! | any, except a watcher without an upload | clients wait for each other: their requests take so much that no upload can go on |
 //! | any of the HTTP port, except a watcher that holds only a page | open calls take the port far beyond its budget |
+//!
+//! A stalled sender with HTTP/2 loses only its uploads. Uploads also take turns during a backlog of consensus, which closes no client.
 //!
 //! The clients with the largest buffers go first, except among readers. There, the longest silence goes first, because a slow
 //! reader can look stopped for a while.
