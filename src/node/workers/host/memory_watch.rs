@@ -89,9 +89,16 @@ impl MemoryWatch {
     /// The limits and a first sample. Consensus needs both before it replays the log, and a slow disk can delay the first step.
     pub fn first_reports(&mut self, now: Moment) -> Vec<ConsensusEvent> {
         let mut reports = self.limit_reports(now);
-        allocator::purge();
-        reports.extend(self.sample().map(ConsensusEvent::Memory));
+        if self.limit.is_some() {
+            self.purge(now);
+            reports.extend(self.sample().map(ConsensusEvent::Memory));
+        }
         reports
+    }
+
+    fn purge(&mut self, now: Moment) {
+        self.purge_at = now + PURGE_INTERVAL;
+        allocator::purge();
     }
 
     /// The caller samples the disk at the same times, so its free space affects the next interval.
@@ -102,8 +109,7 @@ impl MemoryWatch {
         }
         // Purges at each sample cost a flood of large values a third more processor time, so they wait until the memory is tight.
         if self.is_short() || (self.is_scarce && self.is_tight()) || now >= self.purge_at {
-            self.purge_at = now + PURGE_INTERVAL;
-            allocator::purge();
+            self.purge(now);
         }
         let Some(memory @ MemoryUse { resident, limit }) = self.sample() else { return };
         if self.told.replace(memory).is_some_and(|last| last.resident.abs_diff(resident) > CALM_CHANGE_BYTES) {
