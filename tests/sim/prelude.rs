@@ -1,5 +1,6 @@
 //! The vocabulary that most files of the simulator share. A name that belongs to one subject is imported from its own module.
 
+pub use std::cell::{Cell, RefCell};
 pub use std::collections::{BTreeMap, BTreeSet, VecDeque};
 pub use std::fmt;
 pub use std::sync::Arc;
@@ -9,10 +10,10 @@ pub use bytes::{Bytes, BytesMut};
 pub use raftkv_api::access::Caller;
 pub use raftkv_api::{
     Action, ErrorCode, Expiry, Found, IfNotLeading, Instruction, InstructionResult, KeyRange, LeaseCommand,
-    LeaseResult, Lifetime, Operation, Outcome, Request, RoutineCondition, Transaction, Watch,
+    LeaseResult, Lifetime, Operation, Outcome, Reply, Request, RoutineCondition, Transaction, Watch,
 };
 pub use raftkv_base::{
-    Entry, EntryKind, InstanceId, LeaseId, LogIndex, Member, Members, Moment, NodeId, Random, Revision, Role,
+    Entry, EntryId, EntryKind, InstanceId, LeaseId, LogIndex, Member, Members, Moment, NodeId, Random, Revision, Role,
     SessionId, Term,
 };
 pub use raftkv_replica::Replica;

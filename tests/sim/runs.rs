@@ -37,7 +37,7 @@ pub const ASSERTIONS: &str = "no assertion fails";
 
 thread_local! {
     /// The message of this thread's last panic.
-    static PANIC: std::cell::RefCell<String> = const { std::cell::RefCell::new(String::new()) };
+    static PANIC: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
 /// Keeps the message of each panic. A failed assertion of production code fails the seed, not the simulator.

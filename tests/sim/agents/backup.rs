@@ -2,7 +2,6 @@
 //! it asks a node for a snapshot, as an operator does before a copy of the disk.
 
 use raftkv_api::{ImageChunk, LogPoll};
-use raftkv_base::EntryId;
 use raftkv_kv::Store;
 
 use super::{Behaviour, Call};

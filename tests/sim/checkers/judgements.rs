@@ -2,8 +2,6 @@
 //!
 //! A checker that excuses everything can't fail, so the test run refuses such a checker. A checker that is never called has no row.
 
-use std::cell::RefCell;
-
 use crate::prelude::*;
 
 #[derive(Clone, Copy, Default)]

@@ -1,7 +1,7 @@
 //! Passes the *extended* requests and their answers to the checkers: transactions, sessions, scans and reads of past
 //! revisions. These requests stay out of the history for the search. Only scans also travel in lines.
 
-use raftkv_api::{Reply, Scan};
+use raftkv_api::Scan;
 
 use super::{Asked, Speech, Wants};
 use crate::checkers::past::{Route, asked_revision};

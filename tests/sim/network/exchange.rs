@@ -1,6 +1,5 @@
 //! Passes the events between the loops of a process and its other threads, and notes what the checkers need to know of them.
 
-use raftkv_api::Reply;
 use raftkv_interthread::events::{FromNet, LoopId, Outbox, ReplyAddress, ToNet};
 use raftkv_interthread::status::NodeCondition;
 use raftkv_raft::Body;

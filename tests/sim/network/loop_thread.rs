@@ -3,7 +3,6 @@
 //! The thread returns to the world when it waits in its poll, or when it is preempted before a call on a socket or a reading of the
 //! clock. It can't reach the world, so it leaves its [`FromLoop`]s in a thread-local list.
 
-use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::os::fd::RawFd;
 

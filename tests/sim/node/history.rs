@@ -3,7 +3,7 @@
 //! | a node loses history | up to |
 //! |---|---|
 //! | at a start | the loss of its files (`disk_record`), or a trim in its own log, which may never be committed |
-//! | at an install | the loss of the sender's files or of its own; everything, if its disk was too full to get the history, or that history was damaged |
+//! | at an install | the loss of the sender's files or of its own; everything, if its disk was too full for the history, that history was damaged, or the sender dropped the begun snapshot |
 //! | at both | everything, if the history is large beside its memory |
 //! | at any other time | everything, while its own memory is short |
 
@@ -33,6 +33,8 @@ pub struct HistoryFacts {
     received_from: Revision,
     /// The receivers to which this node sends no history.
     full_receivers: BTreeSet<NodeId>,
+    /// The snapshot of which this node has last asked for a further part.
+    begun: Option<EntryId>,
 }
 
 impl World {
@@ -41,6 +43,15 @@ impl World {
         let revision = self.checks.model.revision();
         if self.nodes[at].shortages.disk.may_act() {
             self.checks.shadows[at].disk.lose_history(revision);
+        }
+        if let Some(BackgroundEvent::ReadSnapshot(read)) = event {
+            let receivers = self.nodes.iter_mut().filter(|node| node.id == read.to);
+            receivers.for_each(|receiver| receiver.history.begun = (read.offset > 0).then_some(read.last));
+        }
+        if let Some(BackgroundEvent::StorePart { part, .. }) = event
+            && self.nodes[at].history.begun.is_some_and(|begun| begun != part.last)
+        {
+            self.nodes[at].history.received_from = revision;
         }
         if let Some(BackgroundEvent::ReceiverSpace { peer, space }) = event {
             let may_be_full = self.nodes.iter().any(|node| node.id == *peer && node.shortages.may_report_disk);

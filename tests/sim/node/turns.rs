@@ -1,7 +1,5 @@
 //! When an actor wakes up, and what it does then: it takes the events from its channels and runs one production turn.
 
-use std::cell::Cell;
-
 use raftkv_base::guard;
 use raftkv_interthread::events::FromNet;
 use raftkv_raft::Persist;

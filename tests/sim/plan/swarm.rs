@@ -219,8 +219,8 @@ fn draw_snapshots(plan: &Plan, random: &mut Random) -> SnapshotPlan {
     let in_drill = plan.drill == Some(Drill::Laggard);
     let is_mild = plan.nemeses.is_empty() && !in_drill;
     let dies_saving = if is_mild { 0 } else { random.pick(&[0, 2_000, 20_000]) };
-    // With small parts and long round trips or many writes, a snapshot would travel more slowly than the log grows.
-    let needs_large_parts = plan.has(Feature::DistantNode) || plan.load == Load::Busy;
+    // With small parts and long round trips, a snapshot would travel more slowly than the log grows.
+    let needs_large_parts = plan.has(Feature::DistantNode);
     SnapshotPlan {
         log_bytes_min: if in_drill { 0 } else { random.pick(&[0, 0, 0, 256 * 1024]) },
         part_bytes: [SNAPSHOT_PART_BYTES, 4096, 8192][random.index(if needs_large_parts { 1 } else { 3 })],

@@ -3,11 +3,10 @@
 //! The model answers the requests in their order and at a fixed rate. It confirms writes without storing them, so the store keeps its
 //! size. The node's memory is that size, the loops' buffers, the requests in consensus, and the sockets.
 
-use std::cell::Cell;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::ops::Range;
 
-use raftkv_api::{Command, Reply};
+use raftkv_api::Command;
 use raftkv_base::ClusterId;
 use raftkv_base::limits::ETCD_LEVEL;
 use raftkv_http::port_limits;

@@ -7,7 +7,11 @@
 //! The receiver stores all these bytes as one file. History files differ between nodes, and after a repair. A transfer stays with
 //! one sender, and the receiver begins anew if the size of the whole changes.
 //!
-//! A receiver whose disk is short of space gets no history files. It fetches the past versions once it has space.
+//! Two kinds of receivers get no history files, and fetch the past versions later:
+//!
+//! - A receiver whose disk is short of space.
+//! - A receiver whose last transfer took so long that this node has dropped the snapshot. The interval between two snapshots
+//!   follows the size of the data, and not that of the whole history. So each further attempt with the history could fail too.
 
 use std::io;
 
@@ -50,6 +54,10 @@ impl Snapshots {
                 (None, Some(newest)) => (*newest, 0),
                 (None, None) => return Ok(None),
             };
+            if offset < wanted.offset && self.without_history.insert(wanted.to) {
+                let node = wanted.to;
+                log::info!("no longer has the snapshot that node {node} was getting, and sends one without history");
+            }
             match self.read_part(wanted.to, snapshot, offset, bytes_max.min(self.part_bytes as u64)) {
                 Ok(part) => {
                     self.sent.insert(wanted.to, part.last);

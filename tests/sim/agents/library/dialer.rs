@@ -2,7 +2,7 @@
 
 use std::io::{self, ErrorKind};
 
-use raftkv_api::{ReadBy, Reply};
+use raftkv_api::ReadBy;
 use raftkv_client::{Channel, Client, ClientSettings, Credentials, Deadline, Dialer, Pipeline};
 
 use super::{draw_below, draw_ms, has_faults, judge, park, with_process, with_world};

@@ -8,7 +8,6 @@ mod dialer;
 mod leases;
 mod watches;
 
-use std::cell::Cell;
 use std::ptr::NonNull;
 
 use raftkv_api::ErrorCode::{NoSpace, RateLimited, UpgradeNeeded};

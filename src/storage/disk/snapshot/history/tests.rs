@@ -447,6 +447,22 @@ fn a_transfer_keeps_trimmed_files_as_long_as_its_snapshot() {
 }
 
 #[test]
+fn a_transfer_that_has_outlasted_its_snapshot_begins_again_without_the_history() {
+    let (mut sender, mut receiver) = (Node::with_files(3), Node::with_files(0));
+    let begun = sender.part(EntryId::default(), 0);
+    (0..2).for_each(|_| sender.put(10, 16).snapshot().unwrap());
+    let again = sender.part(begun.last, begun.data.len() as u64);
+    assert_eq!((again.last, again.offset), (sender.last, 0));
+    receiver.install(&mut sender, |_| ());
+    assert_eq!((receiver.history(), receiver.store.view().digest()), ((50, 50), sender.store.view().digest()));
+
+    sender.log.snapshots.on_receiver_space(NodeId::new(2).unwrap(), raftkv_base::Space::Plenty);
+    let mut other = Node::with_files(0);
+    other.install(&mut sender, |_| ());
+    assert_eq!(other.history(), (0, 50), "a new transfer has the history again");
+}
+
+#[test]
 fn a_transfer_outlives_a_restart_of_the_sender_but_not_a_change_of_its_files() {
     let (mut sender, mut receiver) = (Node::with_files(3), Node::with_files(0));
     let (_, unusable) = receiver.receive(&mut sender, |sender| {
