@@ -14,6 +14,7 @@ const JOBS_END: &str = "each begun job ends";
 const QUICK: &str = "a healed cluster writes quickly";
 
 const LOOK_INTERVAL: Time = 250 * MILLI;
+const BACKLOG_ENTRIES_MIN: u64 = 50;
 const THROTTLE_PERIOD: Time = 120 * MILLI;
 
 #[derive(Default)]
@@ -46,12 +47,12 @@ impl World {
         let is_related = |name: &str| name.starts_with("snapshot/") || name.ends_with(OBSOLETE_ENDING);
         let related_bytes = disk.files().iter().filter(|name| is_related(name)).map(|name| disk.file_bytes(name)).sum();
         jobs.iter_mut().filter(|(job, _)| is_related(job)).for_each(|(_, bytes)| *bytes = related_bytes);
-        let sizes = &mut self.liveness.jobs.entry(at).or_default().sizes;
-        let before = std::mem::take(sizes);
+        let before = std::mem::take(&mut self.liveness.jobs.entry(at).or_default().sizes);
         for (job, bytes) in jobs {
             let since = before.get(&job).filter(|(known, _)| *known == bytes).map_or(self.now, |(_, since)| *since);
-            ensure(JOBS_END, self.now < since + JOB_PAUSE_MAX, || format!("{job} of node {} stands still", at + 1))?;
-            sizes.insert(job, (bytes, since));
+            let describe = || format!("{job} of node {} stands still; {}", at + 1, self.describe_nodes());
+            ensure(JOBS_END, self.now < since + JOB_PAUSE_MAX, describe)?;
+            self.liveness.jobs.entry(at).or_default().sizes.insert(job, (bytes, since));
         }
         Ok(())
     }
@@ -66,7 +67,12 @@ impl World {
             .filter(|name| name.contains('/') && name.ends_with(".new") && !name.ends_with(".seg.obsolete.new"));
         let mut jobs = BTreeMap::from_iter(unfinished.map(|name| (name.clone(), disk.file_bytes(name))));
         if self.is_snapshot_overdue(at, &files) && !jobs.keys().any(|job| job.starts_with("snapshot/")) {
-            jobs.insert("the overdue snapshot".to_string(), 0);
+            // A node with little memory postpones its snapshot while it applies a backlog, which must advance instead.
+            let has_backlog = |replica: &Replica| replica.view().commit.0 > replica.applied().0 + BACKLOG_ENTRIES_MIN;
+            let is_postponed =
+                self.plan.memory_bytes_min.is_some() && self.nodes[at].replica().is_some_and(has_backlog);
+            let progress = if is_postponed { self.applied_by(at).0 as usize } else { 0 };
+            jobs.insert("the overdue snapshot".to_string(), progress);
         }
         jobs
     }
