@@ -53,6 +53,13 @@ impl BatchedWrites {
         mut operations: &[W],
         mut take: impl FnMut(Result<Outcome, Error>) -> Result<(), E>,
     ) -> Result<(), E> {
+        // A large write fills a list alone. Its time must count too, or the lists would never grow.
+        if let [only] = operations {
+            let begun = Instant::now();
+            let answer = only.send_alone(client);
+            self.adapt(begun.elapsed(), client.settings().timeout);
+            return take(answer);
+        }
         while operations.len() > 1 {
             let begun = Instant::now();
             let answer = W::send_list(client, operations);
@@ -84,4 +91,32 @@ impl BatchedWrites {
 /// another refusal may concern only one write.
 fn may_be_split(error: &Error) -> bool {
     matches!(error, Error::Refused(error) if error.code == ErrorCode::NoSpace || !error.code.worth_a_retry())
+}
+
+#[cfg(test)]
+mod tests {
+    use raftkv_base::Revision;
+    use raftkv_client::ClientSettings;
+
+    use super::*;
+
+    struct QuickWrite;
+
+    impl ListedWrite for QuickWrite {
+        fn send_list(client: &mut Client, writes: &[QuickWrite]) -> Result<Vec<Outcome>, Error> {
+            writes.iter().map(|write| write.send_alone(client)).collect()
+        }
+
+        fn send_alone(&self, _: &mut Client) -> Result<Outcome, Error> {
+            Ok(Outcome::Put { revision: Revision(1) })
+        }
+    }
+
+    #[test]
+    fn a_quick_write_that_fills_its_list_alone_enlarges_the_next_list() {
+        let settings = ClientSettings { timeout: Duration::from_secs(3600), ..ClientSettings::default() };
+        let mut batches = BatchedWrites::new();
+        batches.send(&mut Client::new(Vec::new(), settings), &[QuickWrite], |answer| answer.map(drop)).unwrap();
+        assert_eq!(batches.bytes_max(), 2 * BATCH_BYTES_MAX);
+    }
 }
