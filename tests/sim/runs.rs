@@ -20,8 +20,8 @@ use crate::trace::{Readers, show_log};
 const SHRUNK_MAX: usize = 1;
 /// The test command repeats one seed in so many. A cause of chance outside the seed would show in nearly every run.
 const REPEATED_EVERY: u64 = 4;
-/// The test command also runs these seeds, because its series lacks a rare fault: a start that is refused for damage.
-const SEEDS_WITH_RARE_FAULTS: &[u64] = &[302];
+/// The test command also runs these seeds, because its series lacks rare faults: a returned directory, and a start refused for damage.
+const SEEDS_WITH_RARE_FAULTS: &[u64] = &[284, 302];
 /// A series of this length finds out which limits its seeds reach. That takes about five further runs for each limit.
 const SEEDS_FOR_LIMITS: u64 = 2000;
 

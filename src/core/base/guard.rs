@@ -138,7 +138,7 @@ guards! {
     LeaseWithDrift,
     /// The net thread samples the clock after it has taken the read that the clock must decide about.
     ClockAfterRequest,
-    /// A batch of reads is answered only if the lease has lasted until after the last of them.
+    /// A lease confirms reads only if it has lasted until after the loop has read the state.
     UnconfirmedReadsWithdrawn,
     /// The consensus thread samples the clock after it has taken the events that it handles at that time.
     ClockAfterEvents,
@@ -254,7 +254,7 @@ guards! {
     ReadAfterApplied,
     /// A follower answers a read only after it has applied the index that the leader named.
     FollowerReadsApplied,
-    /// A further loop answers the reads of a round only after consensus has confirmed that round.
+    /// A loop answers the reads of a round only after consensus has confirmed that round.
     RoundConfirmed,
     /// A sector's checksum covers the offset of the sector.
     SectorOffsetSealed,

@@ -162,11 +162,13 @@ pub enum NodeCondition {
     AwaitsData,
     /// The node's pending log entries have made no progress for several seconds.
     Stalled,
+    /// The node is the leader, as far as it knows. This proves nothing for a read.
+    Leading,
 }
 
 /// One flag for each [`NodeCondition`].
 #[derive(Debug, Default)]
-pub struct NodeConditions([AtomicBool; 12]);
+pub struct NodeConditions([AtomicBool; 13]);
 
 impl NodeConditions {
     #[inline]

@@ -7,11 +7,11 @@
 //!
 //! A loop passes the requests of clients to the consensus thread through one callback
 //! ([`Deliver`](raftkv_interthread::events::Deliver)). The replies come back through the loop's inbox ([`Mailbox`]).
-//! While the node holds the leader lease, the loop answers short reads itself from the applied state
+//! Once a read round or the leader lease has confirmed a short read, the loop answers it from the applied state
 //! ([`raftkv_interthread::reads`]). Consensus and the wal never see a socket. A loop never sees a disk, a name server
 //! or the state of consensus.
 //!
-//! Requests travel in batches. Consecutive short reads share one lock and one check of the lease. Consecutive small
+//! Requests travel in batches. Consecutive short reads share one lock and one confirmation. Consecutive small
 //! writes reach consensus as a single request, called a *write group*. Each write of a group still counts against the limits on
 //! requests.
 //!
@@ -98,6 +98,7 @@ pub use dispatcher::Dispatcher;
 pub use dispatcher::admission::Admission;
 pub use dispatcher::context::{PortState, Remote, RequestContext};
 pub use dispatcher::ordered_client::OrderedClient;
+pub use dispatcher::ordered_reads::GetsProgress;
 pub use dispatcher::outgoing::Outgoing;
 pub use dispatcher::recipients::Recipients;
 pub use dispatcher::waiting::WaitingRequests;
@@ -125,7 +126,6 @@ use pipeline::protocol::ConnectionProtocol;
 #[doc(hidden)]
 pub use pipeline::request_queue::deferred_read::is_repeatable;
 pub use pipeline::request_queue::{PendingRequest, RequestQueue};
-pub use pipeline::simple_gets::RepliedGets;
 pub use pipeline::{OtherSide, RequestPipeline};
 use raftkv_base::{Moment, NodeId};
 use raftkv_interthread::SharedState;

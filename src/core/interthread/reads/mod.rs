@@ -2,7 +2,7 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `served` | the applied state, which other threads may read while this node holds a lease |
+//! | `served` | the applied state, which other threads may read under a lease, or after a confirmation |
 //! | `sharded_lock` | the lock of that state |
 //! | `permit` | the check of permissions before each read |
 //! | `reply` | answers one read from a view of the store |

@@ -1,4 +1,4 @@
-//! The applied state, which other threads may read while this node holds a lease.
+//! The applied state, which other threads may read under a lease, or after a confirmation by consensus.
 //!
 //! Consensus is the only writer. It holds the lock while it applies a bounded slice of committed entries. A reader
 //! holds the lock for one bounded batch or page. So neither waits long for the other.
@@ -54,7 +54,7 @@ use crate::users::login_gate::{self, CLOSED_GATE_BIT, LoginDemand};
 #[derive(Debug, Default)]
 pub struct Served {
     state: ShardedLock<AppliedState>,
-    /// The end of the lease in nanoseconds, or 0 if only consensus may answer reads.
+    /// The end of the lease in nanoseconds, or 0 if only consensus may confirm reads.
     until: AtomicU64,
     /// The applied feature level.
     level: AtomicU32,
@@ -94,7 +94,7 @@ impl Served {
         self.state.write()
     }
 
-    /// Publishes the end of the lease. `None` withdraws it, so that only consensus may answer reads.
+    /// Publishes the end of the lease. `None` withdraws it, so that only consensus may confirm reads.
     pub fn publish(&self, until: Option<Moment>) {
         let until = until.unwrap_or(Moment::ZERO).0;
         if self.until.load(Ordering::Relaxed) != until {

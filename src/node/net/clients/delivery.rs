@@ -39,6 +39,10 @@ impl Clients {
         let mut own_replies = Vec::new();
         self.meter.begin_batch();
         for mut outgoing in self.dispatcher.take_outgoing() {
+            if let Outgoing::RoundJoined { client, origin, read } = outgoing {
+                self.meter.on_round_joined(origin, &read, table.get_mut(client), now);
+                continue;
+            }
             if let Outgoing::Event {
                 event: FromNet::Request { origin, request, delivered_at, .. },
                 client: Some(id),

@@ -3,8 +3,8 @@
 //!
 //! A request is *in flight* from its delivery to consensus until its reply. A *write group* (a batch of consecutive writes)
 //! counts as one request. While a request is in flight, a slot in a table holds its timestamps. The timestamps reuse
-//! the clock readings of the module `meter`. While the node holds the leader lease, the loop answers some reads without
-//! consensus. These reads are never in flight.
+//! the clock readings of the module `meter`. A connection's wait for a read round counts as one request too. A read
+//! that the leader lease confirms is never in flight.
 //!
 //! A request can also be slow because its client does not read the reply. To detect this, a connection remembers one
 //! read request ([`UnreadReply`]) until its reply is written to the socket.

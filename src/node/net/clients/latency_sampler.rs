@@ -7,10 +7,9 @@
 //! leader's loop answers it at once under the leader lease. Such a read begins and ends in one turn, so the sampler
 //! takes the length of that turn as its latency.
 //!
-//! The sampler derives the number of reads by lease from the loop's counter of all reads. This shortcut causes two
-//! small errors. On a node with a lease, a read that goes to consensus also counts as a read by lease. On a node
-//! without a lease, consensus confirms some reads, and the loop then answers them itself. The sampler misses these
-//! reads.
+//! The sampler derives the number of reads by lease from the loop's counter of all reads. So on a node with a lease, a read
+//! that goes to consensus also counts as a read by lease. The reads of an ordered connection that share a read round count as one read.
+//! The sampler misses the calls of the HTTP port that wait in read rounds.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

@@ -10,13 +10,14 @@
 //! These figures are no part of the replicated state. So the meter itself answers the requests for latencies and
 //! traces. These requests therefore work even if consensus hangs.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use raftkv_api::{Outcome, Reply, Request, TraceCommand};
 use raftkv_base::{Moment, NodeId};
 use raftkv_interthread::SharedState;
-use raftkv_interthread::events::{LoopId, Origin};
+use raftkv_interthread::events::{InFlightId, LoopId, Origin, ReplyAddress};
 use raftkv_metrics::{LatencySource, NetCounters, NetMeter};
 
 use crate::clients::in_flight::{Handoff, InFlightRequests, add_timeline};
@@ -32,6 +33,8 @@ pub struct RequestMeter {
     shared: Arc<SharedState>,
     stages: NetMeter,
     in_flight: InFlightRequests,
+    /// The timed reads that wait for read rounds, by ascending numbers of these rounds.
+    in_rounds: VecDeque<Origin>,
     latency: LatencySampler,
 }
 
@@ -43,6 +46,7 @@ impl RequestMeter {
             shared: Arc::clone(&port.shared),
             stages: NetMeter::new(port.stages.clone()),
             in_flight: InFlightRequests::new(loop_id, port.stages.clone()),
+            in_rounds: VecDeque::new(),
             latency: LatencySampler::new(loop_id.0.into(), port.stages.clone(), counters),
         }
     }
@@ -111,6 +115,28 @@ impl RequestMeter {
         delivered_at
     }
 
+    /// Begins to time a connection's wait for a read round. Its oldest `read` stands for all reads that the round covers.
+    pub fn on_round_joined(
+        &mut self,
+        mut origin: Origin,
+        read: &Request,
+        connection: Option<&mut OpenConnection>,
+        now: Instant,
+    ) {
+        self.on_request(&mut origin, read, connection, Moment::ZERO, now);
+        if origin.in_flight != InFlightId::NONE {
+            self.in_rounds.push_back(origin);
+        }
+    }
+
+    fn on_round_ended(&mut self, round: u64, reply: &Reply, ready: Moment) {
+        let start = self.in_rounds.partition_point(|read| read.sequence < round);
+        let end = self.in_rounds.partition_point(|read| read.sequence <= round);
+        for read in self.in_rounds.drain(start..end) {
+            self.in_flight.on_reply(read.in_flight, reply, ready);
+        }
+    }
+
     /// Notes that a reply has arrived. `ready` is the time at which consensus finished the reply.
     #[inline]
     pub fn on_reply(
@@ -121,6 +147,9 @@ impl RequestMeter {
         reply: &Reply,
         ready: Moment,
     ) {
+        if let ReplyAddress::Confirmation(_) = origin.address {
+            return self.on_round_ended(origin.sequence, reply, ready);
+        }
         if let Some(unread) = self.in_flight.on_reply(origin.in_flight, reply, ready)
             && let Some(connection) = dispatcher.client_of(origin.address).and_then(|id| table.get_mut(id))
         {
@@ -171,8 +200,8 @@ impl RequestMeter {
 #[cfg(any(test, feature = "mutants"))]
 impl RequestMeter {
     /// `origins` has the origin of each request without a reply.
-    pub fn check_invariants<'a>(&self, origins: impl Iterator<Item = &'a Origin>) {
-        self.in_flight.check_invariants(origins);
+    pub fn check_invariants<'a>(&'a self, origins: impl Iterator<Item = &'a Origin>) {
+        self.in_flight.check_invariants(origins.chain(&self.in_rounds));
         self.latency.check_invariants();
     }
 }

@@ -6,7 +6,7 @@
 //! *turn* (one pass through the event loop). The file also refuses a client if a required certificate is missing, or if
 //! the port or the memory is full. The files `reading` and `writing` do the socket's input and output around these steps.
 //!
-//! While the node holds the leader lease, the loop answers short reads itself (a *read by lease*). A request normally
+//! The loop answers short reads itself, once the connection's input is confirmed. A request normally
 //! gets a *slot* in its connection's queue, which keeps the replies in order. A *simple get* reads one key, and the
 //! loop can answer it straight from the input, without a slot.
 
@@ -33,7 +33,10 @@ use crate::limits::TURN_READ_COST_BYTES;
 use crate::pipeline::user::has_secret;
 use crate::port::{PortCounts, PortHandles};
 use crate::tls::TlsPolicy;
-use crate::{Admission, Dispatcher, NetLimits, OrderedClient, OtherSide, PendingRequest, RequestPipeline, UnreadReply};
+use crate::{
+    Admission, Dispatcher, GetsProgress, NetLimits, OrderedClient, OtherSide, PendingRequest, RequestPipeline,
+    UnreadReply,
+};
 
 /// The reason why the loop must stop serving a connection as a client.
 pub enum Interruption {
@@ -134,9 +137,14 @@ impl OrderedPort {
         let acceptance = Acceptance::from_connection(connection);
         let ConnectionRole::Ordered(client) = &mut connection.role else { return Ok(RemainingWork::Nothing) };
         dispatcher.refresh_user(client, || connection.transport.certificate_name()).map_err(Interruption::Close)?;
-        if acceptance == Acceptance::Accepted && client.pipeline.may_have_simple_gets() {
-            self.reply_to_simple_gets(client, dispatcher, budget, now);
+        client.has_round_ended = false;
+        if acceptance == Acceptance::Accepted
+            && client.pipeline.may_have_simple_gets()
+            && self.reply_to_simple_gets(client, dispatcher, budget, now) == GetsProgress::AwaitsRound
+        {
+            return Ok(RemainingWork::Nothing);
         }
+        client.take_held_reads(&mut self.pending);
         // An error must wait until `submit` has emptied `pending`, because the next connection reuses that list.
         let mut other_side = self.run_pipeline(client, dispatcher, budget);
         if acceptance != Acceptance::Accepted {
@@ -163,27 +171,30 @@ impl OrderedPort {
         }
     }
 
-    /// Answers the simple gets at the front of the input by lease, straight into the output. After
-    /// `connection_requests_max` gets, the method stops if the turn's budget is spent.
+    /// Answers the confirmed simple gets at the front of the input, straight into the output. After `connection_requests_max` gets,
+    /// the method stops if the turn's budget is spent. Returns the progress of the last batch.
     fn reply_to_simple_gets(
         &self,
         client: &mut OrderedClient,
         dispatcher: &mut Dispatcher,
         budget: &mut TurnBudget,
         now: Instant,
-    ) {
+    ) -> GetsProgress {
         let output_before = client.pipeline.requests.output().len();
         let mut replied = 0;
-        while (replied < self.limits.connection_requests_max || !budget.is_spent())
-            && client.pipeline.may_have_simple_gets()
-            && let Some(batch) = dispatcher.read_gets(client)
-            && let Some(gets) = dispatcher.confirm_gets(client, batch, self.clock)
-        {
+        let progress = loop {
+            let progress = dispatcher.read_gets(client, &self.clock);
+            let GetsProgress::Replied(gets) = progress else { break progress };
             replied += gets;
             budget.spend(gets * TURN_READ_COST_BYTES);
             self.trace_lease_read(client, now);
-        }
+            let must_yield = replied >= self.limits.connection_requests_max && budget.is_spent();
+            if must_yield || !client.pipeline.may_have_simple_gets() {
+                break progress;
+            }
+        };
         budget.spend(client.pipeline.requests.output().len() - output_before);
+        progress
     }
 
     /// Decodes requests into `pending`, encodes the ready replies, and charges that work.
@@ -208,7 +219,7 @@ impl OrderedPort {
         other_side
     }
 
-    /// Answers the short reads at the front of `pending` by lease, into their slots. Such a reply may have to wait for
+    /// Answers the confirmed short reads at the front of `pending`, into their slots. Such a reply may have to wait for
     /// a slow client, so `unread` remembers the first read for the log of slow requests.
     #[inline(never)]
     fn reply_to_pending_reads(
@@ -226,10 +237,7 @@ impl OrderedPort {
             }
         };
         let mut remaining = RemainingWork::Nothing;
-        while let Some(batch) = dispatcher.read_pending(client, &self.pending)
-            && let Some(work_bytes) =
-                dispatcher.confirm_pending(client, &mut self.pending, batch, self.clock, &mut on_read)
-        {
+        while let Some(work_bytes) = dispatcher.read_pending(client, &mut self.pending, &self.clock, &mut on_read) {
             remaining = RemainingWork::EncodeReplies;
             budget.spend(work_bytes);
             self.trace_lease_read(client, now);
@@ -237,6 +245,7 @@ impl OrderedPort {
         remaining
     }
 
+    /// A traced connection joins no read round, so only the lease can have confirmed its read.
     #[inline(always)]
     fn trace_lease_read(&self, client: &mut OrderedClient, turn_start: Instant) {
         if let Some(trace) = &mut client.trace {
@@ -295,9 +304,9 @@ impl OrderedPort {
         pipeline.shrink_buffers();
         // A stopping node will never answer the remaining requests. A Redis client repeats them only after a close. A socket with
         // unread input must linger, because a reset could destroy the last replies.
+        let has_open_request = !pipeline.requests.is_drained() || pipeline.has_unconfirmed_get;
         let is_left_over = phase == LoopPhase::Stopping
-            && (connection.readable
-                || (pipeline.protocol.retries_only_after_close() && !pipeline.requests.is_drained()))
+            && (connection.readable || (pipeline.protocol.retries_only_after_close() && has_open_request))
             && !pipeline.requests.has_output()
             && !pipeline.requests.has_work(admission);
         if let Some(reason) = pipeline.finished().or(is_left_over.then_some(CloseReason::Stopping)) {

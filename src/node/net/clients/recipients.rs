@@ -10,7 +10,7 @@ use raftkv_interthread::events::ConnectionId;
 
 use crate::connections::ConnectionTable;
 use crate::connections::connection::OpenConnection;
-use crate::{CallTag, MemoryPressure, OrderedClient, Recipients, UnreadReply};
+use crate::{CallTag, OrderedClient, Recipients};
 
 pub struct TableRecipients<'a> {
     pub table: &'a mut ConnectionTable,
@@ -44,22 +44,6 @@ impl Recipients for TableRecipients<'_> {
         if self.has_input(id) {
             self.table.make_ready(id);
         }
-    }
-
-    fn on_round_ended(
-        &mut self,
-        id: ConnectionId,
-        _reads: usize,
-        large: Option<UnreadReply>,
-    ) -> Option<MemoryPressure> {
-        if let Some(large) = large
-            && let Some(connection) = self.table.get_mut(id)
-        {
-            connection.unread.get_or_insert(large);
-        }
-        self.table.recount_memory(id);
-        self.table.schedule_write(id);
-        Some(self.table.backpressure.ledger.port.pressure())
     }
 
     #[inline]

@@ -47,7 +47,7 @@ impl Clients {
     #[inline]
     fn encode_replies(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
         let has_work = match table.get_mut(id).map(|connection| &mut connection.role) {
-            Some(ConnectionRole::Ordered(client)) => client.pipeline.requests.has_work(self.dispatcher.admission()),
+            Some(ConnectionRole::Ordered(client)) => client.has_work(self.dispatcher.admission()),
             role => matches!(role, Some(ConnectionRole::Multiplexed(_))),
         };
         if has_work {

@@ -115,6 +115,7 @@ impl OpenConnection {
     fn check_ordered_at_rest(&self, id: ConnectionId, client: &OrderedClient) {
         let requests = &client.pipeline.requests;
         assert_eq!(client.pipeline.finished(), None, "{id:?} is finished, but stays open");
+        assert!(!client.has_round_ended, "{id:?} is on no list, but its read round has ended");
         let awaits_memory = requests.awaited_reply_bytes().is_some() && self.memory.is_waiting_reader;
         let will_resume = requests.has_output() || requests.awaits_oldest_reply() || awaits_memory;
         assert!(requests.is_idle() || will_resume, "nothing will resume the requests of {id:?}: {self:?}");

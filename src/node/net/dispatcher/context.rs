@@ -23,6 +23,7 @@ use raftkv_metrics::{CallCounters, PageCounters};
 
 use crate::clients::in_flight::is_large;
 use crate::dispatcher::local_reads;
+use crate::dispatcher::read_rounds::Confirmation;
 use crate::dispatcher::scheduler::demand::SCAN_COST_BYTES;
 use crate::dispatcher::waiting::CallRequest;
 use crate::dispatcher::write_pattern::StepWrites;
@@ -203,9 +204,11 @@ impl<'a> RequestContext<'a> {
     /// [`Request::for_revision`].
     #[inline]
     pub fn confirm_by_lease(&mut self) -> Option<Revision> {
-        if self.confirmed.is_none() && !self.dispatcher.has_stopped {
-            let read = self.shared().served.read(Caller::NODE, |view| Some(view.revision()))?;
-            self.confirmed = local_reads::confirm(self.shared(), read, (self.clock)());
+        if self.confirmed.is_none()
+            && !self.dispatcher.has_stopped
+            && let Some(Confirmation::Given { revision, .. }) = local_reads::confirm_by_lease(self.shared(), self.clock)
+        {
+            self.confirmed = Some(revision);
         }
         let revision = self.confirmed?;
         self.dispatcher.counters.count_reads(1);

@@ -1,7 +1,7 @@
 //! Asserts that the dispatcher's counts agree with the connections, and with the requests in flight. Only the unit tests and the
 //! simulator compile this file.
 //!
-//! A released request has exactly one owner: its connection's queue for the scheduler, a read round, or [`SentRequests`].
+//! A released request has exactly one owner: its connection's queue for the scheduler, its list of held reads, or [`SentRequests`].
 
 use std::collections::BTreeMap;
 
@@ -109,34 +109,26 @@ impl Dispatcher {
         );
     }
 
-    /// The batches that wait in read rounds. Their connections may have closed.
-    fn held_batches(&self) -> impl Iterator<Item = (ConnectionId, &[PendingRequest])> {
-        self.rounds.held().filter_map(|held| match held {
-            HeldReads::Ordered(id, batch) => Some((*id, &batch[..])),
-            HeldReads::Multiplexed(_) => None,
-        })
-    }
-
     fn check_rounds(&self, table: &ConnectionTable) {
-        assert!(self.uses_read_rounds || self.rounds.held().next().is_none(), "a single loop has a read round");
-        let mut batches = 0;
-        for (id, client) in self.held_batches().filter_map(|(id, _)| Some((id, table.ordered_client(id)?))) {
-            assert!(client.batches_in_rounds() > 0, "{id:?} may overtake its batch in a read round");
-            batches += 1;
+        let mut in_rounds = BTreeMap::<_, Vec<_>>::new();
+        for held in self.rounds.held() {
+            if let HeldReads::Ordered(id, input) = held {
+                in_rounds.entry(*id).or_default().push(*input);
+            }
         }
-        let counted: usize = table.ordered_clients().map(|(_, client)| client.batches_in_rounds()).sum();
-        assert_eq!(counted, batches, "the batches of open connections in read rounds");
+        for (id, client) in table.ordered_clients() {
+            client.check_confirmation(in_rounds.get(&id).map_or(&[], Vec::as_slice));
+        }
     }
 
     /// Asserts that each dispatched slot of an open connection has one request that will bring its reply.
     fn check_owners(&self, table: &ConnectionTable, sent: &SentRequests) {
-        let queued = table
-            .ordered_clients()
-            .flat_map(|(id, client)| client.queue.pending().map(move |pending| (id, pending.sequence)));
-        let held = self.held_batches().flat_map(|(id, batch)| batch.iter().map(move |pending| (id, pending.sequence)));
+        let kept = table.ordered_clients().flat_map(|(id, client)| {
+            client.queue.pending().chain(&client.held_reads).map(move |pending| (id, pending.sequence))
+        });
         let left = sent.origins().filter_map(|origin| Some((origin.address.connection()?, origin.sequence)));
         let mut owned = 0;
-        for (id, sequence) in queued.chain(held).chain(left) {
+        for (id, sequence) in kept.chain(left) {
             if let Some(client) = table.ordered_client(id) {
                 assert!(
                     client.pipeline.requests.is_dispatched(sequence),
@@ -155,15 +147,11 @@ impl Dispatcher {
         let mut requests = 0;
         let mut polls = self.pending_calls.polls();
         for (_, client) in table.ordered_clients() {
-            requests += client.pipeline.requests.undispatched() + client.queue.pending().map(admitted).sum::<usize>();
+            requests += client.pipeline.requests.undispatched()
+                + client.queue.pending().chain(&client.held_reads).map(admitted).sum::<usize>();
             polls += usize::from(client.waiting_poll().is_some());
         }
-        for held in self.rounds.held() {
-            requests += match held {
-                HeldReads::Ordered(_, batch) => batch.iter().map(admitted).sum(),
-                HeldReads::Multiplexed(_) => 1,
-            };
-        }
+        requests += self.rounds.held().count();
         for origin in sent.origins() {
             requests += match origin.address {
                 ReplyAddress::Connection(..) => usize::from(origin.admitted),

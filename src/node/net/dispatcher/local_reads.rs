@@ -2,19 +2,15 @@
 //!
 //! A *short read*, such as a get or a small listing, holds the lock of the state only briefly.
 //!
-//! Such a read must not return stale data. Usually the leader lease proves that the state is current. Without a lease,
-//! consensus can confirm the state once for a group of reads, called a *read round* (see `read_rounds`). The code is
-//! pure: the caller samples the clock.
+//! Such a read must not return stale data, so it needs a [`Confirmation`] that began after its arrival. Consensus gives one
+//! confirmation to a whole *read round* (see `read_rounds`). A leader lease gives it at once. The code is pure: the caller samples the
+//! clock.
 //!
-//! A read by lease has three steps. [`SharedState`] explains why they are safe.
+//! A check of the lease has three steps. [`SharedState`] explains why they are safe.
 //!
-//! 1. Take the lock of the state, and read. Don't send the replies to the client yet.
+//! 1. Take the lock of the state, and read.
 //! 2. Sample the clock.
-//! 3. If the lease was still valid at that time, keep the replies. Otherwise withdraw them, and send the requests to
-//!    consensus.
-//!
-//! A multiplexed connection (HTTP or gRPC) takes these steps for each read. An ordered connection (lines, frames or
-//! RESP) takes the steps once for a batch of reads. The file `ordered_requests` forms those batches.
+//! 3. Use the result only if the lease was still valid at that time.
 
 use raftkv_api::access::Caller;
 use raftkv_api::{Leader, Reply, Request, Subject};
@@ -33,13 +29,25 @@ pub const BATCH_KEYS_MAX: usize = 64;
 
 /// Step 3: returns the result of the read if the lease was still valid at `now`.
 #[inline]
-pub(super) fn confirm<T>(shared: &SharedState, read: Unconfirmed<T>, now: Moment) -> Option<T> {
+fn confirm<T>(shared: &SharedState, read: Unconfirmed<T>, now: Moment) -> Option<T> {
     #[cfg(feature = "mutants")]
     let now = crate::mutants::confirmation_time(now);
     let confirmed = shared.served.confirm(read, now);
     #[cfg(feature = "mutants")]
     crate::inspection::report(crate::inspection::LoopStep::ReadByLease { is_confirmed: confirmed.is_some() });
     confirmed
+}
+
+/// Confirms all reads that have arrived, if this node holds a lease.
+#[inline]
+pub(super) fn confirm_by_lease(shared: &SharedState, clock: &dyn Fn() -> Moment) -> Option<Confirmation> {
+    let given = |view: &CallerView<'_>| {
+        Some(Confirmation::Given { revision: view.revision(), leader: view.leader.cloned(), by_leader: true })
+    };
+    let confirmation = shared.served.read(Caller::NODE, given)?;
+    #[cfg(feature = "mutants")]
+    let clock = || crate::mutants::lease_time(clock);
+    confirm(shared, confirmation, clock())
 }
 
 /// Takes all three steps for one request. Returns `None` if consensus must answer it.
@@ -57,30 +65,28 @@ pub(super) fn read_one(
     confirm(shared, reply, clock())
 }
 
-/// Answers the reads at the front of `reads`, after consensus has sent the `confirmation` for their read round. Appends
+/// Answers the reads at the front of `reads`, which the `confirmation` covers. Appends
 /// the replies to `replies`, which must be empty. `replies` stays empty if consensus must answer the first read.
 pub(super) fn read_confirmed<'a>(
     shared: &SharedState,
     caller: Caller,
     confirmation: &Confirmation,
-    leader: Option<&Leader>,
     reads: impl IntoIterator<Item = &'a Request>,
     replies: &mut Vec<Reply>,
 ) {
     match confirmation {
-        Confirmation::Given { revision, .. } => {
-            #[cfg(feature = "mutants")]
-            crate::inspection::report(crate::inspection::LoopStep::ReadInRound);
+        Confirmation::Given { revision, leader, .. } => {
+            let leader = leader.as_ref();
             shared.served.read_confirmed(caller, *revision, |view| read_some(view, leader, reads, replies));
         }
-        Confirmation::Failed(refusal) => replies.extend(reads.into_iter().map(|_| refusal.clone())),
+        Confirmation::Failed(refusal) => replies.extend(reads.into_iter().map(|_| Reply::clone(refusal))),
         Confirmation::Declined => {}
     }
 }
 
 /// Answers the reads at the front of `reads`, until the batch is full. Returns `None` if consensus must answer the
 /// first read.
-pub(super) fn read_some<'a>(
+fn read_some<'a>(
     view: &CallerView<'_>,
     leader: Option<&Leader>,
     reads: impl IntoIterator<Item = &'a Request>,

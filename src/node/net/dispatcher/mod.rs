@@ -6,8 +6,8 @@
 //! comment on [`Dispatcher`] says in which order to call its methods.
 //!
 //! ```text
-//! ordered connection ------> +- a short read under a lease ------------------> answered at once
-//! (lines, frames, RESP)      +- another short read, in a loop of a group ----> read round --+
+//! ordered connection ------> +- a short read that is confirmed --------------> answered at once
+//! (lines, frames, RESP)      +- another short read ------> read round ---------------------+
 //! multiplexed connection --> +- a small write -----------> write group, and scheduler -----+-> take_outgoing
 //! (HTTP, gRPC)               +- any other request -------> scheduler ----------------------+
 //!
@@ -34,6 +34,7 @@
 //! | `write_pattern` | classifies a connection: few small writes, or a flood of writes |
 //! | `local_reads` | reads the applied state, under a lease or after a confirmation |
 //! | `read_rounds` | holds reads until consensus has confirmed the state |
+//! | `ordered_reads`, `input_confirmation` | answers the reads of an ordered connection; how much of its input is confirmed |
 //! | `write_groups` | joins small writes into one request, and splits its reply |
 //! | `outgoing` | the queue of events for consensus and the watch engine |
 //! | `replies`, `recipients` | passes each reply to its connections; the interface to those connections |
@@ -43,15 +44,17 @@
 
 pub(crate) mod admission;
 pub(crate) mod context;
+pub(crate) mod input_confirmation;
 #[cfg(any(test, feature = "mutants"))]
 pub(crate) mod invariants;
 pub(crate) mod local_reads;
 mod multiplexed_requests;
 pub(crate) mod ordered_client;
+pub(crate) mod ordered_reads;
 mod ordered_requests;
 pub(crate) mod outgoing;
 mod pending_calls;
-mod read_rounds;
+pub(crate) mod read_rounds;
 pub(crate) mod recipients;
 mod replies;
 pub(crate) mod scheduler;
@@ -71,18 +74,19 @@ use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{ConnectionId, LoopId};
 use raftkv_metrics::NetCounters;
 
+use crate::dispatcher::input_confirmation::CoveredInput;
 use crate::dispatcher::outgoing::OutgoingQueue;
 use crate::dispatcher::pending_calls::PendingCalls;
 use crate::dispatcher::read_rounds::ReadRounds;
 use crate::dispatcher::scheduler::Scheduler;
 use crate::dispatcher::waiting::{CallRequest, QueuedWork, WaitingRequests};
-use crate::{Admission, BudgetShare, MemoryPressure, Outgoing, OutputPool, PendingRequest, PortMemory};
+use crate::{Admission, BudgetShare, MemoryPressure, Outgoing, OutputPool, PortMemory};
 
 const STOPPED: &str = "this node is stopping; ask another one";
 
 /// The reads of one connection that wait in a read round.
 enum HeldReads {
-    Ordered(ConnectionId, Vec<PendingRequest>),
+    Ordered(ConnectionId, CoveredInput),
     Multiplexed(CallRequest),
 }
 
@@ -96,12 +100,10 @@ enum HeldReads {
 /// 3. Serve an **ordered connection** after it has got input or replies. The following methods all use the same list,
 ///    `pending`. The list must contain no request of another connection.
 ///    1. Call [`Self::refresh_user`], so that the requests run as the right user.
-///    2. Call [`Self::read_gets`]. If it returns a batch, call [`Self::confirm_gets`], whose clock must be sampled *after*
-///       the read. Between these two calls, don't write the connection's output, append to its input, or decode it.
-///       You may repeat this step.
-///    3. Call [`RequestPipeline::decode_and_dispatch`](crate::RequestPipeline::decode_and_dispatch), which adds the released
-///       requests to `pending`. To answer the reads among them, refresh
-///       the user again, and call [`Self::read_pending`] and [`Self::confirm_pending`] by the rules of the previous step.
+///    2. Call [`Self::read_gets`], as often as you like. If a get awaits its confirmation, skip the next steps.
+///    3. Call [`OrderedClient::take_held_reads`](crate::OrderedClient::take_held_reads), and then
+///       [`RequestPipeline::decode_and_dispatch`](crate::RequestPipeline::decode_and_dispatch). Both add requests to `pending`. To
+///       answer the reads among them, refresh the user again, and call [`Self::read_pending`] until it returns `None`.
 ///    4. Call [`Self::submit`], even if `pending` is empty. A watch may be waiting for a change, and would delay the
 ///       replies to later requests. `submit` also ends that wait.
 /// 4. Serve a **multiplexed connection** through a new [`RequestContext`](crate::RequestContext). Create the context
@@ -139,9 +141,8 @@ pub struct Dispatcher {
     work_bytes_min: usize,
     /// See [`Dispatcher::take_work_bytes`].
     work_bytes: usize,
-    /// Whether the loop answers short reads in read rounds when the node has no lease. Otherwise consensus answers
-    /// those reads.
-    uses_read_rounds: bool,
+    /// Whether the short reads of multiplexed connections join read rounds. Otherwise consensus answers those reads.
+    holds_calls_in_rounds: bool,
     rounds: ReadRounds<HeldReads>,
     pending_calls: PendingCalls,
     /// For each multiplexed connection, the user of the latest login by certificate.
@@ -172,7 +173,7 @@ impl Dispatcher {
             awaits_input: false,
             work_bytes_min: 0,
             work_bytes: 0,
-            uses_read_rounds: false,
+            holds_calls_in_rounds: false,
             rounds: ReadRounds::new(loop_id),
             pending_calls: PendingCalls::new(loop_id),
             certificate_users: BTreeMap::new(),
@@ -184,10 +185,10 @@ impl Dispatcher {
     }
 
     /// Tells the dispatcher that several event loops serve this port. The dispatcher then shares the limit on requests
-    /// with the other loops, and uses read rounds.
+    /// with the other loops, and lets multiplexed calls join read rounds.
     pub fn join_group(&mut self, requests: BudgetShare) {
         self.admission.share_budget(requests);
-        self.uses_read_rounds = true;
+        self.holds_calls_in_rounds = true;
     }
 
     pub fn loop_id(&self) -> LoopId {

@@ -10,7 +10,7 @@
 //! reply arrives. The code does no I/O.
 
 use raftkv_api::access::Caller;
-use raftkv_api::{CapacityLimit, Error, ErrorCode, Reply, Request, Subject};
+use raftkv_api::{CapacityLimit, Error, ErrorCode, IfNotLeading, Reply, Request, Subject};
 use raftkv_base::Moment;
 use raftkv_interthread::events::{Charge, ConnectionId, FromNet, RequestClass, Requester};
 
@@ -64,7 +64,7 @@ impl Dispatcher {
     #[inline(always)]
     fn choose_route(&mut self, call: &CallRequest) -> CallRoute {
         let Some(demand) = self.assess(&call.request) else { return CallRoute::Unscheduled };
-        let may_join_round = self.uses_read_rounds
+        let may_join_round = self.holds_calls_in_rounds
             && call.request.describe().is_short_read()
             && self.shared.served.may_read_unseen(call.requester.caller, &call.request);
         if may_join_round { CallRoute::ReadRound } else { CallRoute::Scheduled(demand) }
@@ -75,7 +75,7 @@ impl Dispatcher {
     fn hold_call(&mut self, call: CallRequest) -> Result<(), Error> {
         self.count_call(&call.request)?;
         let requester = self.sharing_requester(call.requester);
-        self.rounds.add(HeldReads::Multiplexed(CallRequest { requester, ..call }));
+        self.rounds.add(HeldReads::Multiplexed(CallRequest { requester, ..call }), IfNotLeading::Read);
         Ok(())
     }
 

@@ -1,27 +1,21 @@
 //! The state that the dispatcher keeps for one ordered connection (lines, frames or RESP).
 //!
-//! The state includes the connection's request pipeline, the order of its reads, and its waiting poll. A *poll* is a
+//! The state includes the connection's request pipeline, the confirmation of its reads, and its waiting poll. A *poll* is a
 //! request of a watch, and waits for a change.
 //!
 //! The event loop stores an [`OrderedClient`] in its connection table, and lends it to the dispatcher for each call. So
 //! the dispatcher needs no look-up. The code does no I/O and reads no clock.
-//!
-//! A later read of a connection must never show an older state than an earlier read. *Read rounds* endanger this rule.
-//! In a read round, reads wait until consensus confirms that this node's state is current. The loop then answers the
-//! reads itself. [`ReadOrder`] prevents two errors:
-//!
-//! - A later request could overtake a read that waits in a round. So the later request joins a round too.
-//! - At the end of a round, the loop may be unable to answer a read. That read goes to consensus. The loop could then
-//!   answer a later read first. So the connection's requests in later rounds go to consensus too.
 
 use std::net::IpAddr;
 
-use raftkv_api::{ErrorCode, IfNotLeading, Reply, Subject, Timeline};
+use raftkv_api::{ErrorCode, Reply, Subject, Timeline};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{Charge, ConnectionId, LoopId, Origin, ReplyAddress, Requester};
 use raftkv_interthread::status::NodeCondition;
 
+use crate::dispatcher::input_confirmation::{CoveredInput, InputConfirmation};
 use crate::dispatcher::outgoing::OutgoingQueue;
+use crate::dispatcher::read_rounds::Confirmation;
 use crate::dispatcher::waiting::OrderedQueue;
 use crate::{Admission, ConnectionProtocol, PendingRequest, RequestPipeline};
 
@@ -41,36 +35,14 @@ pub struct OrderedClient {
     has_watch_set: bool,
     /// The client has watched keys, so it gets more time to read its replies.
     pub(crate) has_polled: bool,
-    read_order: ReadOrder,
+    pub(super) confirmation: InputConfirmation,
+    /// The released reads that wait for a read round, or for the encoding of earlier replies. Consensus has no earlier read of the connection.
+    pub(super) held_reads: Vec<PendingRequest>,
+    /// A read round has ended since the loop last served the connection.
+    pub(crate) has_round_ended: bool,
     /// The highest sequence number that has left for consensus.
     #[cfg(any(test, feature = "mutants"))]
     last_sent: Option<u64>,
-}
-
-/// The route of the connection's next reads. No request may overtake a read that waits in a read round. The connection
-/// submits its requests in lists, called *batches*. The number in a state says how many of its batches wait in rounds.
-///
-/// | state | event | next state |
-/// |---|---|---|
-/// | `Direct` | a short read joins a round | `InRounds(1)` |
-/// | `InRounds(n)`, `ViaConsensus(n)` | the connection submits any further requests, which join a round too | the same variant, with `n + 1` |
-/// | `InRounds(n)` | a round ends, and the loop has answered the whole batch | `InRounds(n - 1)` |
-/// | `InRounds(n)` | a round ends, and a request of the batch goes to consensus | `ViaConsensus(n - 1)` |
-/// | `ViaConsensus(n)` | a round ends | `ViaConsensus(n - 1)` |
-/// | `InRounds(1)`, `ViaConsensus(1)` | the last round ends | `Direct` |
-#[derive(Clone, Copy, Debug)]
-enum ReadOrder {
-    /// No request of the connection is in a round.
-    Direct,
-    /// The loop may answer each batch itself when its round ends.
-    InRounds(u32),
-    /// Each batch goes to consensus when its round ends, because an earlier request has gone there.
-    ViaConsensus(u32),
-}
-
-/// Whether this is a short read that any node may answer.
-fn may_join_round(read: &PendingRequest) -> bool {
-    read.if_not_leading == IfNotLeading::Read && read.request.describe().is_short_read()
 }
 
 impl OrderedClient {
@@ -85,7 +57,9 @@ impl OrderedClient {
             waiting_poll: None,
             has_watch_set: false,
             has_polled: false,
-            read_order: ReadOrder::Direct,
+            confirmation: InputConfirmation::default(),
+            held_reads: Vec::new(),
+            has_round_ended: false,
             #[cfg(any(test, feature = "mutants"))]
             last_sent: None,
         }
@@ -196,47 +170,29 @@ impl OrderedClient {
         }
     }
 
-    /// Decides whether a batch must wait in a read round, and if so, counts the batch. A traced read begins no round,
-    /// because its trace must show its path through consensus.
-    pub(super) fn try_hold(&mut self, batch: &[PendingRequest], shared: &SharedState) -> bool {
-        match &mut self.read_order {
-            ReadOrder::InRounds(batches) | ReadOrder::ViaConsensus(batches) => *batches += 1,
-            ReadOrder::Direct => {
-                let first = &batch[0];
-                // The next part of a listing may be read locally while consensus has later reads. The reads that join its
-                // round would overtake those reads.
-                let has_all_reads = self.pipeline.requests.reads_in_flight() == batch.len();
-                let may_begin = self.trace.is_none()
-                    && has_all_reads
-                    && first.may_read_locally
-                    && may_join_round(first)
-                    && shared.served.may_read_unseen(self.pipeline.caller(), &first.request);
-                if !may_begin {
-                    return false;
-                }
-                self.read_order = ReadOrder::InRounds(1);
-            }
-        }
-        true
-    }
-
-    /// Counts the requests at the front of a batch that the loop may answer itself. Call this method when the batch's
-    /// round has ended.
-    pub(super) fn replies_that_fit(&self, held: &[PendingRequest]) -> usize {
-        match self.read_order {
-            ReadOrder::ViaConsensus(_) => 0,
-            ReadOrder::Direct | ReadOrder::InRounds(_) => held.iter().take_while(|read| may_join_round(read)).count(),
+    /// Moves the reads that the connection has held to the end of `pending`.
+    #[inline]
+    pub fn take_held_reads(&mut self, pending: &mut Vec<PendingRequest>) {
+        if !self.held_reads.is_empty() {
+            pending.extend(std::mem::take(&mut self.held_reads));
         }
     }
 
-    /// Notes that the round of one batch has ended. `rest` contains the batch's unanswered requests, which now go to
-    /// consensus.
-    pub(super) fn end_hold(&mut self, rest: &[PendingRequest]) {
-        self.read_order = match self.read_order {
-            ReadOrder::Direct | ReadOrder::InRounds(1) | ReadOrder::ViaConsensus(1) => ReadOrder::Direct,
-            ReadOrder::InRounds(batches) if rest.is_empty() => ReadOrder::InRounds(batches - 1),
-            ReadOrder::InRounds(batches) | ReadOrder::ViaConsensus(batches) => ReadOrder::ViaConsensus(batches - 1),
-        };
+    /// The reads in `input` have their answer. The loop executes them when it serves the connection.
+    pub(super) fn on_round_ended(&mut self, input: CoveredInput, confirmation: &Confirmation, shared: &SharedState) {
+        if let Confirmation::Failed(refusal) = confirmation
+            && let Err(error) = &refusal.result
+        {
+            self.on_error(error.code, shared);
+        }
+        self.confirmation.on_round_ended(input, confirmation);
+        self.has_round_ended = true;
+    }
+
+    /// Whether the loop must serve the connection, even without new input.
+    #[inline]
+    pub(crate) fn has_work(&self, admission: &Admission) -> bool {
+        self.has_round_ended || self.pipeline.requests.has_work(admission)
     }
 }
 
@@ -259,11 +215,12 @@ impl OrderedClient {
         );
     }
 
-    pub(super) fn batches_in_rounds(&self) -> usize {
-        match self.read_order {
-            ReadOrder::Direct => 0,
-            ReadOrder::InRounds(batches) | ReadOrder::ViaConsensus(batches) => batches as usize,
-        }
+    /// `in_rounds` has the connection's entries in the read rounds.
+    pub(super) fn check_confirmation(&self, in_rounds: &[CoveredInput]) {
+        self.confirmation.check_invariants(self.pipeline.input.received_bytes(), in_rounds);
+        let has_space = |read: &PendingRequest| self.pipeline.requests.has_space_for_local_read(read.sequence);
+        let has_waiting_read = self.held_reads.first().is_some_and(has_space) || self.pipeline.has_unconfirmed_get;
+        assert!(!has_waiting_read || self.has_round_ended || !in_rounds.is_empty(), "no round will resume {self:?}");
     }
 
     /// The loop `loop_id` keeps this client under `id`.
@@ -272,13 +229,6 @@ impl OrderedClient {
         self.pipeline.check_invariants();
         self.queue.check_invariants();
         self.pipeline.input.check_invariants(!self.queue.is_empty());
-        let order = self.read_order;
-        assert!(!matches!(order, ReadOrder::InRounds(0) | ReadOrder::ViaConsensus(0)), "{id:?} is in {order:?}");
-        if let (ReadOrder::InRounds(_), Some(sent)) = (order, self.last_sent) {
-            let is_at_consensus =
-                self.pipeline.requests.is_dispatched(sent) && !self.pipeline.requests.may_repeat(sent);
-            assert!(!is_at_consensus, "the next round of {id:?} may overtake request {sent}");
-        }
         if let Some(poll) = self.waiting_poll {
             assert!(self.pipeline.requests.is_dispatched(poll), "the waiting poll {poll} of {id:?} is not in flight");
             assert!(self.has_polled, "{id:?} has the poll {poll}, but is no watcher");

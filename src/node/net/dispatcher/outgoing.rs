@@ -22,6 +22,8 @@ pub enum Outgoing {
         /// waited there.
         queued_at: Moment,
     },
+    /// Only for the loop's measurements: this `read` of `client` waits for the confirmation request with this `origin`.
+    RoundJoined { client: ConnectionId, origin: Origin, read: Request },
     /// The watch engine must answer the poll with this address now. A poll is a request of a watch, and waits for a
     /// change.
     EndWait(ReplyAddress),
@@ -38,6 +40,7 @@ impl Outgoing {
                 WatchRoute::Engine(origin, request) => watches.on_request(clock(), origin, request, consensus),
                 WatchRoute::Consensus(event) => consensus.deliver(event),
             },
+            Outgoing::RoundJoined { .. } => {}
             Outgoing::EndWait(address) => watches.end_wait(address),
             Outgoing::EndWatchSet(address) => watches.close(address),
         }
@@ -90,6 +93,10 @@ impl OutgoingQueue {
     /// Adds an event that is not a client's request.
     pub fn push(&mut self, event: FromNet) {
         self.events.push(Outgoing::Event { event, client: None, queued_at: Moment::ZERO });
+    }
+
+    pub fn on_round_joined(&mut self, client: ConnectionId, origin: Origin, read: Request) {
+        self.events.push(Outgoing::RoundJoined { client, origin, read });
     }
 
     pub fn end_wait(&mut self, address: ReplyAddress) {

@@ -1,4 +1,4 @@
-//! Lets an event loop answer short reads, such as gets, on a node without a leader lease. A follower is such a node.
+//! Lets an event loop answer short reads, such as gets, on a node without a leader lease.
 //!
 //! The loop collects the reads that arrive together in a *read round*. The loop then sends consensus one linearizable
 //! read for the whole round, the *confirmation request*. The reply, a [`Confirmation`], names a revision. This
@@ -7,9 +7,9 @@
 //! The state normally only moves forward, but a snapshot can replace it. So `local_reads` checks that the state still
 //! includes the confirmed revision.
 //!
-//! A port uses read rounds only if several event loops serve it. The code does no I/O and reads no clock.
+//! The code does no I/O and reads no clock.
 
-use std::collections::VecDeque;
+use std::collections::BTreeMap;
 
 use raftkv_api::access::Caller;
 use raftkv_api::{ErrorCode, IfNotLeading, Leader, Outcome, Reply, Request};
@@ -19,21 +19,24 @@ use raftkv_base::{Moment, Revision};
 use raftkv_interthread::events::{FromNet, LoopId, Origin, ReplyAddress, Requester};
 
 /// The reply of consensus for one round.
-#[derive(Debug)]
+#[derive(Clone, Debug, Default)]
 pub enum Confirmation {
-    /// A state with at least this revision may answer the reads.
-    Given { revision: Revision, leader: Option<Leader> },
+    /// A state with at least this revision may answer the reads. With `by_leader`, that includes the reads that demand the leader.
+    Given { revision: Revision, leader: Option<Leader>, by_leader: bool },
     /// The confirmation request has failed. Each read gets this error, because consensus would have refused the read
     /// with the same error.
-    Failed(Reply),
-    /// This node's state can't serve reads. The reads go to consensus, which forwards them.
+    Failed(Box<Reply>),
+    /// This node's state can't serve reads, or the round needs a leader and this node no longer leads. The reads go to consensus,
+    /// which forwards or refuses each by its own rule.
+    #[default]
     Declined,
 }
 
 impl Confirmation {
-    /// The leader that the replies to the reads must name.
-    pub fn leader(&self) -> Option<&Leader> {
-        if let Confirmation::Given { leader, .. } = self { leader.as_ref() } else { None }
+    /// Whether this is an answer for a read with this rule. Otherwise, consensus must forward or refuse the read.
+    #[inline(always)]
+    pub fn covers_rule(&self, if_not_leading: IfNotLeading) -> bool {
+        if_not_leading == IfNotLeading::Read || !matches!(self, Confirmation::Given { by_leader: false, .. })
     }
 }
 
@@ -41,133 +44,84 @@ impl Confirmation {
 /// request as a success.
 #[cfg(feature = "mutants")]
 fn forged_confirmation() -> Confirmation {
-    Confirmation::Given { revision: Revision::ZERO, leader: None }
+    Confirmation::Given { revision: Revision::ZERO, leader: None, by_leader: true }
 }
 
-/// The read rounds of one event loop. `Reads` is the type of a round's entries. Each entry contains reads of one
-/// connection.
+/// The read rounds of one event loop. `Reads` is the type of a round's entries. Each entry stands for reads of one connection.
 #[derive(Debug)]
 pub struct ReadRounds<Reads> {
     address: ReplyAddress,
     /// The round that new reads join.
-    open: Vec<Reads>,
-    /// The rounds whose confirmation request has been sent, oldest first. Each round stores its reply when the reply
-    /// arrives. The rounds end in this order, so that the reads of a connection keep their order.
-    closed: VecDeque<(Vec<Reads>, Option<Confirmation>)>,
-    /// The number of the first closed round. A confirmation request carries the number of its round as its sequence
-    /// number.
-    first_number: u64,
-    #[cfg(any(test, feature = "mutants"))]
-    history: RoundHistory,
+    open: Round<Reads>,
+    /// A confirmation request carries the number of its round as its sequence number.
+    open_number: u64,
+    /// The rounds whose confirmation request has been sent, by their numbers.
+    closed: BTreeMap<u64, Round<Reads>>,
+}
+
+#[derive(Debug)]
+struct Round<Reads> {
+    entries: Vec<Reads>,
+    /// A client wants its reply from the leader. So the round must not wait for another node's answer.
+    needs_leader: bool,
+}
+
+impl<Reads> Default for Round<Reads> {
+    fn default() -> Self {
+        Round { entries: Vec::new(), needs_leader: false }
+    }
 }
 
 impl<Reads> ReadRounds<Reads> {
     pub fn new(loop_id: LoopId) -> ReadRounds<Reads> {
-        ReadRounds {
-            address: ReplyAddress::Confirmation(loop_id),
-            open: Vec::new(),
-            closed: VecDeque::new(),
-            first_number: 0,
-            #[cfg(any(test, feature = "mutants"))]
-            history: RoundHistory::default(),
-        }
+        let address = ReplyAddress::Confirmation(loop_id);
+        ReadRounds { address, open: Round::default(), open_number: 0, closed: BTreeMap::new() }
     }
 
-    pub fn add(&mut self, held: Reads) {
-        #[cfg(any(test, feature = "mutants"))]
-        self.history.arrivals.push_back(self.history.requests_sent);
-        self.open.push(held);
+    /// Returns the origin that the round's confirmation request will have.
+    pub fn add(&mut self, reads: Reads, if_not_leading: IfNotLeading) -> Origin {
+        self.open.entries.push(reads);
+        self.open.needs_leader |= if_not_leading != IfNotLeading::Read;
+        Origin::new(self.address, self.open_number)
     }
 
     /// Closes the open round, and returns its confirmation request for consensus. Returns `None` if the round is empty.
     #[inline]
     pub fn close_round(&mut self) -> Option<FromNet> {
-        if self.open.is_empty() {
+        if self.open.entries.is_empty() {
             return None;
         }
-        let number = self.first_number + self.closed.len() as u64;
-        #[cfg(any(test, feature = "mutants"))]
-        self.history.on_request(number);
-        self.closed.push_back((std::mem::take(&mut self.open), None));
-        Some(FromNet::Request {
-            origin: Origin { requester: Requester::local(Caller::NODE), ..Origin::new(self.address, number) },
-            request: Request::for_revision(),
-            if_not_leading: IfNotLeading::Read,
-            delivered_at: Moment::ZERO,
-        })
+        let round = std::mem::take(&mut self.open);
+        let origin = Origin {
+            requester: Requester::local(Caller::NODE),
+            requests: round.entries.len().try_into().unwrap_or(u16::MAX),
+            ..Origin::new(self.address, self.open_number)
+        };
+        let if_not_leading = if round.needs_leader { IfNotLeading::Refuse } else { IfNotLeading::Read };
+        self.closed.insert(self.open_number, round);
+        self.open_number += 1;
+        Some(FromNet::Request { origin, request: Request::for_revision(), if_not_leading, delivered_at: Moment::ZERO })
     }
 
-    /// Stores the reply to a confirmation request in the request's round.
-    pub fn on_reply(&mut self, origin: &Origin, reply: Reply) {
+    /// Ends the round whose confirmation request has got this reply. `None`: the stop of the node has ended that round.
+    pub fn on_reply(&mut self, origin: &Origin, reply: Reply) -> Option<(Vec<Reads>, Confirmation)> {
+        let Round { entries, needs_leader } = self.closed.remove(&origin.sequence)?;
         let confirmation = match &reply.result {
-            Ok(Outcome::Value { revision, .. }) => Confirmation::Given { revision: *revision, leader: reply.leader },
+            Ok(Outcome::Value { revision, .. }) => {
+                Confirmation::Given { revision: *revision, leader: reply.leader, by_leader: needs_leader }
+            }
             #[cfg(feature = "mutants")]
             Err(_) if mutant(Guard::RoundConfirmed) => forged_confirmation(),
-            Err(error) if error.code != ErrorCode::NotLeader => Confirmation::Failed(reply),
+            Err(error) if error.code == ErrorCode::NoLeader && needs_leader => Confirmation::Declined,
+            Err(error) if error.code != ErrorCode::NotLeader => Confirmation::Failed(Box::new(reply)),
             _ => Confirmation::Declined,
         };
-        let index = origin.sequence.checked_sub(self.first_number).and_then(|index| usize::try_from(index).ok());
-        if let Some((_, awaited)) = index.and_then(|index| self.closed.get_mut(index)) {
-            debug_assert!(awaited.is_none(), "a round gets a second confirmation, from {origin:?}");
-            *awaited = Some(confirmation);
-            #[cfg(any(test, feature = "mutants"))]
-            self.history.replies.push(origin.sequence);
-        }
-    }
-
-    /// Removes the oldest round, if consensus has answered its confirmation request.
-    pub fn take_replied(&mut self) -> Option<(Vec<Reads>, Confirmation)> {
-        let confirmation = self.closed.front_mut()?.1.take()?;
-        #[cfg(any(test, feature = "mutants"))]
-        self.history.on_served(self.closed[0].0.len());
-        self.first_number += 1;
-        self.closed.pop_front().map(|(held, _)| (held, confirmation))
+        Some((entries, confirmation))
     }
 
     /// Removes the reads of all closed rounds, because the node stops. Later replies for these rounds are ignored.
     pub fn take_all(&mut self) -> Vec<Reads> {
-        #[cfg(any(test, feature = "mutants"))]
-        self.history.on_refused(self.closed.iter().map(|(held, _)| held.len()).sum());
-        self.first_number += self.closed.len() as u64;
-        self.closed.drain(..).flat_map(|(held, _)| held).collect()
-    }
-}
-
-/// Checks that a read is served only on a confirmation that began after the read's arrival, and that was made for the read.
-#[cfg(any(test, feature = "mutants"))]
-#[derive(Debug, Default)]
-struct RoundHistory {
-    requests_sent: u64,
-    /// For each held entry, oldest first: the number of the first confirmation request after its arrival.
-    arrivals: VecDeque<u64>,
-    /// The numbers of the answered confirmation requests whose rounds have not ended.
-    replies: Vec<u64>,
-}
-
-#[cfg(any(test, feature = "mutants"))]
-impl RoundHistory {
-    fn on_request(&mut self, number: u64) {
-        debug_assert_eq!(number, self.requests_sent, "the number of a new confirmation request");
-        self.requests_sent += 1;
-    }
-
-    /// The oldest `entries` are served as one round.
-    fn on_served(&mut self, entries: usize) {
-        let number = self.arrivals[0];
-        debug_assert!(
-            self.replies.contains(&number),
-            "reads need confirmation {number}, but only {:?} have come",
-            self.replies
-        );
-        self.replies.retain(|replied| *replied != number);
-        for needed in self.arrivals.drain(..entries) {
-            debug_assert_eq!(needed, number, "a read is served on the confirmation of other reads");
-        }
-    }
-
-    fn on_refused(&mut self, entries: usize) {
-        self.arrivals.drain(..entries);
-        self.replies.clear();
+        std::mem::take(&mut self.closed).into_values().flat_map(|round| round.entries).collect()
     }
 }
 
@@ -175,26 +129,19 @@ impl RoundHistory {
 impl<Reads> ReadRounds<Reads> {
     /// The entries of the closed rounds.
     pub fn held(&self) -> impl Iterator<Item = &Reads> {
-        self.closed.iter().flat_map(|(held, _)| held)
+        self.closed.values().flat_map(|round| &round.entries)
     }
 
     /// `awaited` are the numbers of the confirmation requests without a reply, in ascending order.
     pub fn check_invariants(&self, awaited: impl Iterator<Item = u64> + Clone) {
-        assert!(self.open.is_empty(), "{} entries have not asked for their confirmation", self.open.len());
-        let first = self.first_number;
+        let unasked = self.open.entries.len();
+        assert!(unasked == 0 && !self.open.needs_leader, "{unasked} entries have not asked for their confirmation");
         assert!(
-            self.closed.front().is_none_or(|(_, reply)| reply.is_none()),
-            "round {first} has its reply, but has not ended"
-        );
-        let unanswered =
-            (first..).zip(&self.closed).filter(|(_, (_, reply))| reply.is_none()).map(|(number, _)| number);
-        assert!(
-            unanswered.clone().eq(awaited.clone()),
+            self.closed.keys().copied().eq(awaited.clone()),
             "the rounds {:?} wait, but consensus has the requests {:?}",
-            Vec::from_iter(unanswered),
+            self.closed.keys(),
             Vec::from_iter(awaited)
         );
-        assert_eq!(self.held().count(), self.history.arrivals.len(), "the entries in read rounds");
     }
 }
 
@@ -202,24 +149,39 @@ impl<Reads> ReadRounds<Reads> {
 mod tests {
     use super::*;
 
-    fn close(rounds: &mut ReadRounds<u8>, held: u8) -> Origin {
-        rounds.add(held);
-        let Some(FromNet::Request { origin, .. }) = rounds.close_round() else { panic!("the round has a read") };
-        origin
+    fn close(rounds: &mut ReadRounds<u8>, reads: u8, rule: IfNotLeading) -> (Origin, IfNotLeading) {
+        rounds.add(reads, rule);
+        let Some(FromNet::Request { origin, if_not_leading, .. }) = rounds.close_round() else {
+            panic!("it has a read")
+        };
+        (origin, if_not_leading)
     }
 
     #[test]
-    fn each_round_gets_the_result_of_its_own_confirmation_and_in_order() {
+    fn each_round_gets_the_result_of_its_own_confirmation() {
         let mut rounds = ReadRounds::new(LoopId::FIRST);
-        let [first, second, third] = [1, 2, 3].map(|held| close(&mut rounds, held));
+        let [first, second, third] = [1, 2, 3].map(|reads| close(&mut rounds, reads, IfNotLeading::Read).0);
         let value = Outcome::Value { revision: Revision(7), found: None };
-        rounds.on_reply(&third, Reply { result: Ok(value), leader: None });
-        rounds.on_reply(&second, Reply::refused(ErrorCode::NotLeader, "its state is wrong", None));
-        assert!(rounds.take_replied().is_none());
-        rounds.on_reply(&first, Reply::refused(ErrorCode::Timeout, "no leader answers", None));
-        let (held, results): (Vec<_>, Vec<_>) = std::iter::from_fn(|| rounds.take_replied()).unzip();
-        assert_eq!(held, [[1], [2], [3]]);
+        let replies = [
+            (third, Reply { result: Ok(value), leader: None }),
+            (second, Reply::refused(ErrorCode::NotLeader, "its state is wrong", None)),
+            (first, Reply::refused(ErrorCode::NoLeader, "no leader answers", None)),
+        ];
+        let (reads, results): (Vec<_>, Vec<_>) =
+            replies.into_iter().filter_map(|(origin, reply)| rounds.on_reply(&origin, reply)).unzip();
+        assert_eq!(reads, [[3], [2], [1]]);
         use Confirmation::{Declined, Failed, Given};
-        assert!(matches!(results[..], [Failed(_), Declined, Given { revision: Revision(7), .. }]), "{results:?}");
+        assert!(matches!(results[..], [Given { revision: Revision(7), .. }, Declined, Failed(_)]), "{results:?}");
+    }
+
+    #[test]
+    fn a_round_with_a_read_for_the_leader_waits_for_no_other_leader_and_lets_consensus_decide() {
+        let mut rounds = ReadRounds::new(LoopId::FIRST);
+        rounds.add(1, IfNotLeading::Forward);
+        let (origin, rule) = close(&mut rounds, 2, IfNotLeading::Read);
+        assert_eq!((rule, origin.requests), (IfNotLeading::Refuse, 2));
+        let ended = rounds.on_reply(&origin, Reply::refused(ErrorCode::NoLeader, "it has stepped down", None));
+        assert!(matches!(ended, Some((_, Confirmation::Declined))), "{ended:?}");
+        assert_eq!(close(&mut rounds, 3, IfNotLeading::Read).1, IfNotLeading::Read);
     }
 }

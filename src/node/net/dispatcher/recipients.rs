@@ -9,7 +9,7 @@
 use raftkv_api::ReplyResult;
 use raftkv_interthread::events::ConnectionId;
 
-use crate::{CallTag, MemoryPressure, OrderedClient, UnreadReply};
+use crate::{CallTag, OrderedClient};
 
 /// The connections of one loop, as the receivers of replies. A loop with only one kind of connection can leave out the
 /// methods for the other kind.
@@ -24,8 +24,8 @@ pub trait Recipients {
         None
     }
 
-    /// Reports that consensus has answered requests of an ordered connection. `requests` is their number. The loop must
-    /// write these replies to the socket.
+    /// Reports that consensus has answered or confirmed requests of an ordered connection. `requests` is their number.
+    /// The loop must serve the connection.
     fn on_replied(&mut self, _id: ConnectionId, _requests: u32) {}
 
     /// Whether the socket of an ordered connection holds further input that the next turn will read.
@@ -36,20 +36,6 @@ pub trait Recipients {
     /// Reports that the scheduler has admitted all waiting requests of an ordered connection. The loop may now read
     /// from the connection again.
     fn on_resumed(&mut self, _id: ConnectionId) {}
-
-    /// Reports the end of a read round for an ordered connection (see `read_rounds`). Consensus has answered the
-    /// round's confirmation request, and the loop has then answered reads itself. `reads` is their number. `large`
-    /// describes the first reply that is large enough to fill the socket.
-    ///
-    /// Returns the memory pressure after these replies, or `None` if the caller has no buffer budget.
-    fn on_round_ended(
-        &mut self,
-        _id: ConnectionId,
-        _reads: usize,
-        _large: Option<UnreadReply>,
-    ) -> Option<MemoryPressure> {
-        None
-    }
 
     /// Takes the reply to a request of a multiplexed connection. The connection may have ended meanwhile.
     fn on_reply(&mut self, _id: ConnectionId, _tag: CallTag, _reply: ReplyResult) {}

@@ -4,21 +4,19 @@
 //!
 //! - An *ordered* connection (lines, frames or RESP), which has sent the request.
 //! - The calls of *multiplexed* connections (HTTP or gRPC) that share the request.
-//! - A *read round*: reads that wait until consensus confirms that this node's state is current. The loop executes
-//!   these reads itself when the confirmation arrives.
+//! - A *read round*: reads that wait until consensus confirms that this node's state is current. The loop then executes
+//!   these reads itself.
 //!
 //! The event loop calls this code while it empties its inbox. The code does no I/O and reads no clock.
 
 use raftkv_api::{ErrorCode, Reply};
-use raftkv_base::Moment;
 use raftkv_interthread::events::{Charge, ConnectionId, Origin, ReplyAddress, RequestHandle};
 use raftkv_interthread::users::UnmatchedCertificate;
 
 use super::{Dispatcher, HeldReads, STOPPED, local_reads};
-use crate::clients::in_flight::is_large;
+use crate::Recipients;
 use crate::dispatcher::read_rounds::Confirmation;
 use crate::dispatcher::waiting::CallRequest;
-use crate::{PendingRequest, Recipients, UnreadReply};
 
 impl Dispatcher {
     /// The connection that waits for the reply with this `address`. If several connections share the request, returns
@@ -65,6 +63,7 @@ impl Dispatcher {
             }
         }
         if let Some(client) = recipients.ordered(id) {
+            client.confirmation.void();
             client.on_reply(origin.sequence, reply, &mut self.admission);
             recipients.on_replied(id, origin.requests.into());
         }
@@ -77,23 +76,30 @@ impl Dispatcher {
         self.pending_calls.reply(handle, reply.result, &mut self.admission, recipients);
     }
 
-    /// Takes the reply to a read round's confirmation request. Then ends the answered rounds, oldest first, and stops
-    /// at the first round without a reply.
+    /// Takes the reply to a read round's confirmation request.
     #[inline(never)]
     fn on_confirmation(&mut self, origin: &Origin, reply: Reply, recipients: &mut impl Recipients) {
-        self.rounds.on_reply(origin, reply);
-        while let Some((round, confirmation)) = self.rounds.take_replied() {
+        if let Some((round, confirmation)) = self.rounds.on_reply(origin, reply) {
+            #[cfg(feature = "mutants")]
+            if let Confirmation::Given { .. } = confirmation {
+                crate::inspection::report(crate::inspection::LoopStep::ReadInRound);
+            }
             self.end_round(round, &confirmation, recipients);
         }
     }
 
-    /// Answers the reads of a round. If the loop can't answer a read from this node's state, the read goes to
-    /// consensus.
+    /// Answers the multiplexed reads of a round, and wakes its ordered connections.
     fn end_round(&mut self, round: Vec<HeldReads>, confirmation: &Confirmation, recipients: &mut impl Recipients) {
         let mut replies = Vec::new();
         for held in round {
             match held {
-                HeldReads::Ordered(id, batch) => self.end_held_batch(id, batch, confirmation, &mut replies, recipients),
+                HeldReads::Ordered(id, input) => {
+                    self.admission.release(1);
+                    if let Some(client) = recipients.ordered(id) {
+                        client.on_round_ended(input, confirmation, &self.shared);
+                        recipients.on_replied(id, 1);
+                    }
+                }
                 HeldReads::Multiplexed(call) => self.end_held_call(call, confirmation, &mut replies, recipients),
             }
         }
@@ -108,57 +114,13 @@ impl Dispatcher {
         recipients: &mut impl Recipients,
     ) {
         let CallRequest { address: (id, tag), requester, request } = call;
-        local_reads::read_confirmed(&self.shared, requester.caller, confirmation, None, [&request], replies);
+        local_reads::read_confirmed(&self.shared, requester.caller, confirmation, [&request], replies);
         if let Some(reply) = replies.pop() {
             self.count_reply(&reply, 1, 1);
             recipients.on_reply(id, tag, reply.result);
         } else {
             self.pending_calls.set_requester(requester, &mut self.outgoing);
             self.pending_calls.add_read(request, (id, tag), Charge::NONE, &mut self.outgoing);
-        }
-    }
-
-    /// `batch` contains the requests of one ordered connection, and their read round has ended. This method answers the
-    /// reads at the front of `batch`, and submits the other requests to the scheduler. `replies` is an empty scratch
-    /// buffer.
-    fn end_held_batch(
-        &mut self,
-        id: ConnectionId,
-        mut batch: Vec<PendingRequest>,
-        confirmation: &Confirmation,
-        replies: &mut Vec<Reply>,
-        recipients: &mut impl Recipients,
-    ) {
-        let Some(client) = recipients.ordered(id) else { return self.discard(&mut batch) };
-        if let Confirmation::Failed(Reply { result: Err(error), .. }) = confirmation {
-            client.on_error(error.code, &self.shared);
-        }
-        let caller = client.pipeline.caller();
-        let replies_that_fit = client.replies_that_fit(&batch);
-        let mut replied = 0;
-        let mut large = None;
-        // Each pass holds the lock of the state for a limited number of keys.
-        while replied < replies_that_fit {
-            let reads = &batch[replied..replies_that_fit];
-            let requests = reads.iter().map(|read| &read.request);
-            local_reads::read_confirmed(&self.shared, caller, confirmation, confirmation.leader(), requests, replies);
-            if replies.is_empty() {
-                break;
-            }
-            replied += replies.len();
-            for (read, reply) in reads.iter().zip(replies.drain(..)) {
-                if large.is_none() && is_large(&reply) {
-                    large = UnreadReply::new(&read.request, caller);
-                }
-                self.reply_locally(client, read, reply);
-            }
-        }
-        batch.drain(..replied);
-        client.end_hold(&batch);
-        self.send(client, &mut batch, &|| Moment::ZERO);
-        client.maybe_end_wait(&mut self.admission, &mut self.outgoing);
-        if let Some(pressure) = recipients.on_round_ended(id, replied, large) {
-            self.set_memory_pressure(pressure);
         }
     }
 
@@ -171,7 +133,8 @@ impl Dispatcher {
         self.has_stopped = true;
         self.refuse_waiting(recipients);
         let held = self.rounds.take_all();
-        self.end_round(held, &Confirmation::Failed(Reply::refused(ErrorCode::ShuttingDown, STOPPED, None)), recipients);
+        let refusal = Reply::refused(ErrorCode::ShuttingDown, STOPPED, None);
+        self.end_round(held, &Confirmation::Failed(Box::new(refusal)), recipients);
         for handle in self.pending_calls.ids() {
             let code =
                 if self.pending_calls.is_write(handle) { ErrorCode::OutcomeUnknown } else { ErrorCode::ShuttingDown };

@@ -14,8 +14,8 @@ use raftkv_interthread::events::{CLEAN_UP_PART, ConnectionId, FromNet, LoopId, O
 
 use crate::clients::resp_host::resp_host;
 use crate::{
-    BudgetShare, CallTag, Dispatcher, OrderedClient, Outgoing, PortState, Recipients, Remote, RequestContext,
-    RequestPipeline,
+    BudgetShare, CallTag, Dispatcher, GetsProgress, OrderedClient, Outgoing, PortState, Recipients, Remote,
+    RequestContext, RequestPipeline,
 };
 
 fn dispatcher(requests_max: usize) -> (Dispatcher, Arc<SharedState>) {
@@ -53,7 +53,7 @@ fn requests(dispatcher: &mut Dispatcher) -> Vec<(Origin, Request)> {
         Outgoing::Event { event: FromNet::Request { origin, request, .. }, .. } => (origin, request),
         other => panic!("{other:?}"),
     };
-    take_events(dispatcher).map(request).collect()
+    take_events(dispatcher).filter(|event| !matches!(event, Outgoing::RoundJoined { .. })).map(request).collect()
 }
 
 fn take_events(dispatcher: &mut Dispatcher) -> impl Iterator<Item = Outgoing> {
@@ -202,9 +202,9 @@ fn at_the_stop_an_open_write_is_unknown_and_a_later_write_is_refused() {
 
 #[test]
 fn both_kinds_of_connections_share_one_confirmation_and_one_limit() {
-    let (mut dispatcher, shared) = dispatcher(2);
+    let (mut dispatcher, shared) = dispatcher(3);
     shared.served.publish_integrity(true);
-    dispatcher.join_group(BudgetShare::new(2, 1));
+    dispatcher.join_group(BudgetShare::new(3, 1));
     let mut frame = BytesMut::new();
     raftkv_wire::encode_request(1, &get(), IfNotLeading::Read, &mut frame);
     let mut connections = Connections { ordered: Some(ordered(&mut dispatcher, &frame)), replies: Vec::new() };
@@ -214,6 +214,9 @@ fn both_kinds_of_connections_share_one_confirmation_and_one_limit() {
     assert_eq!(origin.address, ReplyAddress::Confirmation(LoopId::FIRST));
     dispatcher.on_reply(&origin, Reply { result: Ok(value_at(0)), leader: None }, &mut connections);
     assert_eq!(connections.replies, [(1, Ok(value_at(0)))]);
+    let (mut client, mut pending) = (connections.ordered.unwrap(), Vec::new());
+    client.take_held_reads(&mut pending);
+    assert!(dispatcher.read_pending(&mut client, &mut pending, &|| Moment(100), |_| ()).is_some());
     assert_eq!(dispatcher.admission().requests(), 0);
 }
 
@@ -221,7 +224,6 @@ fn both_kinds_of_connections_share_one_confirmation_and_one_limit() {
 fn the_next_page_of_a_listing_begins_no_round_while_consensus_has_a_later_read() {
     let (mut dispatcher, shared) = dispatcher(100);
     shared.served.publish_integrity(true);
-    dispatcher.join_group(BudgetShare::new(100, 1));
     let limits = Arc::new(crate::NetLimits { page_keys: 1, ..Default::default() });
     let pipeline = RequestPipeline::new(NodeId::new(1).unwrap(), limits, resp_host(Default::default(), || 0), 0);
     let client = OrderedClient::new(LoopId::FIRST, connection(0), Remote::LOCAL.address, pipeline);
@@ -229,6 +231,7 @@ fn the_next_page_of_a_listing_begins_no_round_while_consensus_has_a_later_read()
     let send = |dispatcher: &mut Dispatcher, connections: &mut Connections, input: &[u8]| {
         let (client, mut pending) = (connections.ordered.as_mut().unwrap(), Vec::new());
         client.pipeline.on_bytes(input);
+        client.take_held_reads(&mut pending);
         decode(dispatcher, client, &mut pending).unwrap();
         dispatcher.submit(client, &mut pending, &|| Moment(100));
         requests(dispatcher)
@@ -237,11 +240,59 @@ fn the_next_page_of_a_listing_begins_no_round_while_consensus_has_a_later_read()
         panic!("both reads join a round")
     };
     dispatcher.on_reply(&round, Reply::refused(ErrorCode::NotLeader, "declined", None), &mut connections);
-    let [(listing, _), _] = requests(&mut dispatcher)[..] else { panic!("both reads go to consensus") };
+    let [(listing, _), _] = send(&mut dispatcher, &mut connections, b"")[..] else {
+        panic!("both reads go to consensus")
+    };
     let page = Outcome::Keys { revision: Revision(1), keys: vec!["a".into()], more: true };
     dispatcher.on_reply(&listing, Reply { result: Ok(page), leader: None }, &mut connections);
     let sent = send(&mut dispatcher, &mut connections, b"ANY GET b\n");
     assert!(matches!(sent[..], [(_, Request::List { .. }), (_, Request::Get { .. })]), "{sent:?}");
+}
+
+/// Consensus can't apply entries while a batch holds the lock of the state.
+#[test]
+fn one_confirmation_covers_many_batches_of_a_bounded_size() {
+    let (mut dispatcher, shared) = dispatcher(1000);
+    shared.served.publish_integrity(true);
+    shared.served.publish(Some(Moment(101)));
+    let mut client = ordered(&mut dispatcher, b"PING\n");
+    client.pipeline.on_bytes(&b"GET k\n".repeat(100));
+    let batches = [100, 200, 200].map(|now| dispatcher.read_gets(&mut client, &|| Moment(now)));
+    assert_eq!(batches, [GetsProgress::Replied(64), GetsProgress::Replied(36), GetsProgress::NeedsDecoding]);
+}
+
+#[test]
+fn confirmed_listings_wait_while_the_earlier_replies_are_large() {
+    let (mut dispatcher, shared) = dispatcher(1000);
+    shared.served.publish_integrity(true);
+    let put = |number: u8| Operation::Put { key: vec![number; 1000].into(), value: "v".into() };
+    let operations = (0..100).map(put).collect();
+    shared.served.write().store.apply(&raftkv_api::Command { operations, ..Default::default() });
+    let listing = Request::List { prefix: "".into(), after: None, limit: 100, revision: None };
+    let mut frames = BytesMut::new();
+    (1..=10).for_each(|id| raftkv_wire::encode_request(id, &listing, IfNotLeading::Read, &mut frames));
+    let mut connections = Connections { ordered: Some(ordered(&mut dispatcher, &frames)), replies: Vec::new() };
+    let [(round, _)] = requests(&mut dispatcher)[..] else { panic!("the listings have joined one round") };
+    dispatcher.on_reply(&round, Reply { result: Ok(value_at(1)), leader: None }, &mut connections);
+
+    let (mut client, mut pending) = (connections.ordered.unwrap(), Vec::new());
+    client.take_held_reads(&mut pending);
+    let executed =
+        std::iter::from_fn(|| dispatcher.read_pending(&mut client, &mut pending, &|| Moment(100), |_| ())).count();
+    assert_eq!((executed, pending.len()), (3, 7));
+    dispatcher.submit(&mut client, &mut pending, &|| Moment(100));
+    assert_eq!((client.held_reads.len(), requests(&mut dispatcher)), (7, vec![]));
+}
+
+#[test]
+fn a_closed_connection_gives_back_the_reads_that_wait_for_a_round() {
+    let (mut dispatcher, _) = dispatcher(100);
+    let mut client = ordered(&mut dispatcher, b"ANY GET a\nANY GET b\n");
+    dispatcher.close_ordered(&mut client, &mut Vec::new());
+    let [(round, _)] = requests(&mut dispatcher)[..] else { panic!("both reads have joined one round") };
+    assert_eq!(dispatcher.admission().requests(), 1, "the entry in the round counts until the round ends");
+    assert_eq!(reply(&mut dispatcher, round, value_at(1)), []);
+    assert_eq!(dispatcher.admission().requests(), 0);
 }
 
 #[test]

@@ -31,7 +31,7 @@ pub enum LoopStep<'a> {
     ReadByLease {
         is_confirmed: bool,
     },
-    /// The loop has answered the reads of a confirmed read round.
+    /// Consensus has confirmed a read round.
     ReadInRound,
     /// A request of the HTTP port has met the limit on requests in progress.
     CallRefused,

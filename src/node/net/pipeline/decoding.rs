@@ -126,7 +126,7 @@ impl RequestPipeline {
             Err(refusal) => return self.requests.push_refusal(refusal, length),
         };
         if let Err(request) = self.join_if_small(request, if_not_leading, admission) {
-            self.requests.push_request(request, if_not_leading, length, admission);
+            self.requests.push_request(request, if_not_leading, length, self.input.decoded_bytes(), admission);
         }
     }
 
@@ -164,7 +164,14 @@ impl RequestPipeline {
                 Err(refusal) => self.requests.push_refusal(refusal, ReplyLength::Whole),
                 Ok(action) => {
                     self.requests.fit_last_group();
-                    self.requests.push_request(action.to_request(), if_not_leading, ReplyLength::Whole, admission);
+                    let input_end = self.input.received_bytes() - rest.len() as u64;
+                    self.requests.push_request(
+                        action.to_request(),
+                        if_not_leading,
+                        ReplyLength::Whole,
+                        input_end,
+                        admission,
+                    );
                 }
             }
         }

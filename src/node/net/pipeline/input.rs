@@ -27,6 +27,8 @@ pub struct InputBuffer {
     pub bytes: BytesMut,
     /// The largest length of `bytes` since its last copy. The capacity omits the decoded bytes, which still take memory.
     peak_bytes: usize,
+    /// All bytes since the connection began. The end of the input counts as one more byte, because it can complete a request.
+    received_bytes: u64,
     pub(super) state: InputState,
 }
 
@@ -36,6 +38,18 @@ impl InputBuffer {
     pub(super) fn append(&mut self, bytes: &[u8], announced_bytes: usize) {
         input::append(&mut self.bytes, bytes, announced_bytes);
         self.peak_bytes = self.peak_bytes.max(self.bytes.len());
+        self.received_bytes += bytes.len() as u64;
+    }
+
+    #[inline]
+    pub(crate) fn received_bytes(&self) -> u64 {
+        self.received_bytes
+    }
+
+    /// The position of the first undecoded byte among all received bytes.
+    #[inline]
+    pub(crate) fn decoded_bytes(&self) -> u64 {
+        self.received_bytes - self.bytes.len() as u64
     }
 
     pub(crate) fn pause(&mut self) {
@@ -53,6 +67,7 @@ impl InputBuffer {
     /// Notes that the client has shut down its sending side. The client still gets its replies. A last line without an
     /// LF is executed too, unless it is a write.
     pub fn end(&mut self) {
+        self.received_bytes += u64::from(!self.has_ended());
         self.state = InputState::Ended;
     }
 

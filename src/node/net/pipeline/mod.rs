@@ -41,7 +41,7 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use raftkv_api::access::Caller;
 use raftkv_api::{CloseReason, Error, ErrorCode, Reply};
-use raftkv_base::limits::PIPELINES_LEVEL;
+use raftkv_base::limits::{PIPELINES_LEVEL, SMALL_CLIENT_BYTES};
 use raftkv_base::{NodeId, lowered};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::RedisMark;
@@ -94,9 +94,8 @@ pub struct RequestPipeline {
     prefix_mark: RedisMark,
     /// The number of requests that have been decoded so far.
     decoded_requests: u64,
-    /// The offset of the first provisional reply in the output. The loop has read these replies from the state, but
-    /// has not checked the leader lease yet. The replies must not be sent before that check.
-    unconfirmed_from: Option<usize>,
+    /// The input begins with a simple get that waits for its confirmation. The queue is idle, and nothing is decoded meanwhile.
+    pub(crate) has_unconfirmed_get: bool,
     /// A scratch buffer for a key together with the user's key prefix (the user's *home*).
     whole_key: Vec<u8>,
 }
@@ -121,7 +120,7 @@ impl RequestPipeline {
             prefix_wait: None,
             prefix_mark: RedisMark::EMPTY_PREFIX,
             decoded_requests: 0,
-            unconfirmed_from: None,
+            has_unconfirmed_get: false,
             whole_key: Vec::new(),
             limits,
         }
@@ -130,7 +129,6 @@ impl RequestPipeline {
     /// Appends the bytes of one read to the input. [`RequestPipeline::decode_and_dispatch`] decodes them. A closing connection
     /// drops the bytes.
     pub fn on_bytes(&mut self, bytes: &[u8]) {
-        debug_assert!(self.unconfirmed_from.is_none(), "input arrives between a read and the check of its lease");
         if !self.phase.is_closing() {
             let earlier = &self.input.bytes;
             let announced_bytes = if earlier.is_empty() { 0 } else { self.protocol.announced_bytes(earlier) };
@@ -206,7 +204,7 @@ impl RequestPipeline {
         admission: &mut Admission,
         pending: &mut Vec<PendingRequest>,
     ) -> Result<OtherSide, CloseReason> {
-        assert!(self.unconfirmed_from.is_none(), "the caller ends its reads first");
+        self.has_unconfirmed_get = false;
         self.requests.limit_depth(admission.pipeline_depth_max());
         if self.protocol.detection().is_some()
             && let OtherSide::Peer(hello) = self.detect(admission)?
@@ -286,7 +284,11 @@ impl RequestPipeline {
         let bytes_max = self.limits.connection_buffered_bytes_max;
         // A single frame may be larger than `bytes_max`. So a connection without open requests or unsent output may
         // always read: waiting would not free any space.
-        let has_capacity = self.may_decode() && (self.requests.is_drained() || self.buffered_bytes() <= bytes_max);
+        let has_capacity = if self.has_unconfirmed_get {
+            self.input.bytes.len() < lowered!(SMALL_CLIENT_BYTES)
+        } else {
+            self.may_decode() && (self.requests.is_drained() || self.buffered_bytes() <= bytes_max)
+        };
         // A client of Redis may write its whole pipeline before it reads a reply. If the node stopped reading because
         // of unread replies, each side would wait for the other.
         let reads_ahead = || {
@@ -311,11 +313,13 @@ impl RequestPipeline {
     /// Returns an id for the incomplete request, if the node waits for the rest of a request. The deadline for slow
     /// senders starts again whenever this id changes.
     pub fn incomplete_request(&self) -> Option<u64> {
-        (!self.input.bytes.is_empty() && self.wants_input() && self.may_decode()).then(|| {
-            // While the input fits two protocols, each further byte restarts the wait.
-            let is_ambiguous = self.protocol.detection().is_some_and(Detection::is_ambiguous);
-            self.decoded_requests + if is_ambiguous { self.input.bytes.len() as u64 } else { 0 }
-        })
+        (!self.input.bytes.is_empty() && !self.has_unconfirmed_get && self.wants_input() && self.may_decode()).then(
+            || {
+                // While the input fits two protocols, each further byte restarts the wait.
+                let is_ambiguous = self.protocol.detection().is_some_and(Detection::is_ambiguous);
+                self.decoded_requests + if is_ambiguous { self.input.bytes.len() as u64 } else { 0 }
+            },
+        )
     }
 
     /// Whether the poll with this `sequence` may keep waiting for a change. A *poll* is a request of a watch. A poll
@@ -336,13 +340,13 @@ impl RequestPipeline {
             ConnectionProtocol::Redis(resp) => resp.open_transaction_bytes(),
             _ => None,
         };
-        let incomplete_bytes = self.input.bytes.len() + transaction_bytes.unwrap_or(0);
+        let undecoded_bytes = self.input.bytes.len() + transaction_bytes.unwrap_or(0);
         let lasting_bytes = self.protocol.held_bytes().saturating_sub(lowered!(UNCOUNTED_BYTES));
         PendingInput {
             // The constant number makes all commands of an open transaction count as one request.
             request_number: if transaction_bytes.is_some() { u64::MAX } else { self.decoded_requests },
-            bytes: incomplete_bytes + self.requests.request_bytes() + lasting_bytes,
-            incomplete_bytes,
+            bytes: undecoded_bytes + self.requests.request_bytes() + lasting_bytes,
+            incomplete_bytes: if self.has_unconfirmed_get { 0 } else { undecoded_bytes },
             missing_bytes: self.protocol.missing_bytes(&self.input.bytes).filter(|_| transaction_bytes.is_none()),
             unreserved_bytes: None,
         }
@@ -398,7 +402,7 @@ impl RequestPipeline {
     pub(crate) fn check_invariants(&self) {
         self.requests.check_invariants();
         self.check_prefix_wait();
-        assert_eq!(self.unconfirmed_from, None, "the offset of replies whose lease is unchecked");
+        assert!(!self.has_unconfirmed_get || self.may_have_simple_gets(), "a get waits behind {:?}", self.requests);
         let (phase, protocol) = (self.phase, self.protocol.name());
         assert!(!phase.is_closing() || self.input.bytes.is_empty(), "a connection in {phase:?} keeps input");
         assert!(phase.is_closing() || !self.requests.is_aborted(), "an aborted connection is in {phase:?}");

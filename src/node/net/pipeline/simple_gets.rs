@@ -1,39 +1,34 @@
-//! The fast path for gets under a leader lease. It decodes the gets at the front of a connection's input, and encodes
-//! their replies, in one pass.
+//! The fast path for gets. It decodes the gets at the front of a connection's input, and encodes their replies, in one pass.
 //!
 //! A *simple get* reads one key, and is decoded directly from the input buffer. It needs no allocation, and no slot in
-//! the connection's request queue.
-//!
-//! `Dispatcher::read_gets` supplies the state, and the dispatcher checks the lease afterwards. Until then, the gets stay
-//! in the input, and their replies must not be written to the socket. If the lease has expired, the pipeline removes
-//! the replies from the output. The gets then go through the request queue like other requests.
+//! the connection's request queue. It stays in the input until it is confirmed. `Dispatcher::read_gets` then supplies the state.
 //!
 //! The connection's event loop runs this code. The code does no I/O and reads no clock.
 
 use bytes::BytesMut;
 use raftkv_api::access::Home;
-use raftkv_api::{Record, SIMPLE_BYTES_MAX, SimpleAction, SimpleRead, SimpleRequest};
+use raftkv_api::{IfNotLeading, Record, Request, SIMPLE_BYTES_MAX, SimpleAction, SimpleRead, SimpleRequest};
 use raftkv_interthread::reads::{CallerView, ReadSamples};
 use raftkv_wire::input;
 use raftkv_wire::protocol::Protocol;
 
 use crate::RequestPipeline;
 use crate::dispatcher::local_reads::BATCH_KEYS_MAX;
+use crate::dispatcher::read_rounds::Confirmation;
 
-/// The gets whose provisional replies are in the output.
+/// The gets whose replies are in the output.
 #[derive(Debug, Default)]
-pub struct RepliedGets {
+pub(crate) struct RepliedGets {
     pub count: usize,
     /// The total length of these gets in the input.
     input_bytes: usize,
 }
 
 /// Borrows parts of a pipeline in order to answer the pipeline's simple gets.
-pub struct SimpleGets<'a> {
+pub(crate) struct SimpleGets<'a> {
     codec: GetCodec<'a>,
     home: &'a Home,
     whole_key: &'a mut Vec<u8>,
-    unconfirmed_from: &'a mut Option<usize>,
 }
 
 /// Decodes gets from `input`, beginning with `first`. Writes their replies to `out`, until `out` contains
@@ -61,61 +56,70 @@ impl RequestPipeline {
         if self.phase.is_closing() || self.has_script_in_doubt || !self.requests.is_idle() {
             return None;
         }
-        let RequestPipeline { protocol, input, requests, limits, whole_key, unconfirmed_from, .. } = self;
+        let RequestPipeline { protocol, input, requests, limits, whole_key, .. } = self;
         let protocol = protocol.codec()?;
         let input = &input.bytes;
         let first = protocol.simple_get(input).filter(|first| matches!(first.action, SimpleAction::Get(_)))?;
         let bytes_target = limits.encoded_bytes_target.saturating_sub(requests.shared_output_bytes);
         let (out, user) = requests.output_and_user();
         let codec = GetCodec { protocol, input, first, out, bytes_target };
-        Some(SimpleGets { codec, home: user.home(), whole_key, unconfirmed_from })
+        Some(SimpleGets { codec, home: user.home(), whole_key })
     }
 
-    /// Removes the gets from the input, after the check of the lease has succeeded. Their replies may now be written.
+    /// Removes the answered gets from the input.
     #[inline]
-    pub(crate) fn confirm_gets(&mut self, gets: &RepliedGets) {
-        debug_assert!(self.unconfirmed_from.is_some(), "the lease confirms gets that this connection has not read");
-        self.unconfirmed_from = None;
+    pub(crate) fn on_gets_replied(&mut self, gets: &RepliedGets) {
+        self.has_unconfirmed_get = false;
         input::consume(&mut self.input.bytes, gets.input_bytes);
         self.decoded_requests += gets.count as u64;
-    }
-
-    /// Removes the provisional replies from the output, because the lease has expired. The gets stay in the input, and
-    /// will get slots like other requests.
-    pub(crate) fn withdraw_gets(&mut self) {
-        if let Some(start) = self.unconfirmed_from.take() {
-            self.requests.output().truncate(start);
-        }
     }
 }
 
 impl SimpleGets<'_> {
-    /// Answers as many gets as fit one batch. Returns `None` if the first get must go through the request queue.
+    /// The length of the first get in the input.
     #[inline(always)]
-    pub fn reply(self, view: &CallerView<'_>, samples: &ReadSamples) -> Option<RepliedGets> {
-        let SimpleGets { codec, home, whole_key, unconfirmed_from } = self;
-        let output_start = codec.out.len();
+    pub fn first_bytes(&self) -> usize {
+        self.codec.first.input_bytes
+    }
+
+    /// The first get, with the home of its user. `None`: the key does not fit that home.
+    pub fn first_request(self) -> Option<(Request, IfNotLeading)> {
+        let SimpleRequest { action, if_not_leading, .. } = self.codec.first;
+        Some((self.home.enter_simple(action, self.whole_key).ok()?.to_request(), if_not_leading))
+    }
+
+    /// Answers as many gets of the first `confirmed_bytes` as fit one batch. Returns `None` if the first get must go through the
+    /// request queue.
+    #[inline(always)]
+    pub fn reply(
+        self,
+        confirmed_bytes: usize,
+        view: &CallerView<'_>,
+        confirmation: &Confirmation,
+        samples: &ReadSamples,
+    ) -> Option<RepliedGets> {
+        let SimpleGets { mut codec, home, whole_key } = self;
+        codec.input = &codec.input[..confirmed_bytes.min(codec.input.len())];
         let is_sampled = samples.are_wanted();
         let is_plain = home.is_none() && !is_sampled;
         // The first arm checks nothing. The second arm checks the caller's rights. The third arm also adds the user's
         // key prefix (`home`), and offers each key to the sampler of reads while that sampler wants keys.
-        let replied = match view.unguarded().filter(|_| is_plain) {
-            Some(whole) => codec.reply(view, |key| Some(whole.get(key))),
+        match view.unguarded().filter(|_| is_plain) {
+            Some(whole) => codec.reply(view, confirmation, |key| Some(whole.get(key))),
             None if is_plain => codec.reply(
                 view,
+                confirmation,
                 #[inline(always)]
                 |key| view.get(key),
             ),
-            None => codec.reply(view, |key| {
+            None => codec.reply(view, confirmation, |key| {
                 let key = home.whole_key(key, whole_key);
                 if is_sampled {
                     samples.offer(key);
                 }
                 view.get(key)
             }),
-        }?;
-        *unconfirmed_from = Some(output_start);
-        Some(replied)
+        }
     }
 }
 
@@ -126,15 +130,18 @@ impl GetCodec<'_> {
     fn reply<'r>(
         self,
         view: &CallerView<'_>,
+        confirmation: &Confirmation,
         mut find: impl FnMut(&[u8]) -> Option<Option<&'r Record>>,
     ) -> Option<RepliedGets> {
         let GetCodec { protocol, input, first, out, bytes_target } = self;
         let output_start = out.len();
         let revision = view.revision();
-        let leader = view.leader;
+        let Confirmation::Given { leader, .. } = confirmation else { return None };
+        let leader = leader.as_ref();
         let mut next = Some(first);
         let mut batch = RepliedGets::default();
-        while let Some(SimpleRequest { action: SimpleAction::Get(key), id, input_bytes, .. }) = next
+        while let Some(SimpleRequest { action: SimpleAction::Get(key), if_not_leading, id, input_bytes }) = next
+            && confirmation.covers_rule(if_not_leading)
             && batch.count < BATCH_KEYS_MAX
             && out.len() < bytes_target
             && let Some(record) = find(key)

@@ -59,14 +59,6 @@ impl Group {
         self.reply(origin, Ok(Outcome::Value { revision: Revision(revision), found: None }));
     }
 
-    /// The next request is a client's get of `key`. It gets the reply that the key is absent.
-    fn reply_to_get(&self, key: &str) {
-        let (origin, request) = self.first.request();
-        assert!(!matches!(origin.address, ReplyAddress::Confirmation(_)));
-        assert_eq!(request, Request::Get { key: Bytes::copy_from_slice(key.as_bytes()), revision: None });
-        self.confirm(origin, 1);
-    }
-
     /// A client whose loop has taken its connection.
     fn connect(&self) -> Client {
         let mut client = self.first.connect();
@@ -140,45 +132,6 @@ fn a_loop_answers_the_reads_for_any_node_after_their_confirmation_and_from_the_s
     assert_eq!([client.line(), client.line()], ["new", "(nil)"]);
     assert!(group.first.from_net.is_empty(), "consensus got a read");
     assert_eq!(group.first.counters.total(|counters| counters.reads.load(Ordering::Relaxed)), 2);
-}
-
-#[test]
-fn a_read_goes_to_consensus_if_the_state_has_lost_the_confirmed_revision_or_is_wrong() {
-    let group = Group::alone(NetLimits::default());
-    let mut client = group.connect();
-    for (revision, is_intact) in [(2, true), (1, false)] {
-        group.shared.served.publish_integrity(is_intact);
-        client.write("ANY GET k\n");
-        group.confirm(group.confirmation(), revision);
-        group.reply_to_get("k");
-        assert_eq!(client.line(), "(nil)");
-    }
-}
-
-/// Consensus may answer the first read later, from a newer state. Then the second read must not show an older state.
-#[test]
-fn after_one_read_has_gone_to_consensus_the_held_reads_of_its_connection_follow() {
-    let group = Group::alone(NetLimits::default());
-    let mut client = group.connect();
-    client.write("ANY GET first\n");
-    let declined = group.confirmation();
-    client.write("ANY GET k\n");
-    group.confirm(group.confirmation(), 1);
-    group.reply(declined, Err(Error::new(ErrorCode::NotLeader, "no reads here")));
-    group.reply_to_get("first");
-    group.reply_to_get("k");
-    assert_eq!([client.line(), client.line()], ["(nil)", "(nil)"]);
-}
-
-#[test]
-fn the_error_of_a_confirmation_answers_its_reads_and_frees_their_capacity() {
-    let group = Group::alone(NetLimits { requests_max: 1, ..NetLimits::default() });
-    let mut client = group.connect();
-    for _ in 0..2 {
-        client.write("ANY GET k\n");
-        group.reply(group.confirmation(), Err(Error::new(ErrorCode::NoLeader, "nobody leads")));
-        assert!(client.line().starts_with("ERR no_leader"));
-    }
 }
 
 #[test]

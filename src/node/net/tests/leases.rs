@@ -13,6 +13,7 @@ fn with_lease(clock: fn() -> Moment) -> (Node, Arc<SharedState>) {
     let shared = caught_up();
     let operations = [Operation::Put { key: "k".into(), value: "old".into() }].into();
     shared.served.write().store.apply(&Command { operations, ..Command::default() });
+    shared.served.publish_integrity(true);
     shared.served.publish(Some(Moment(100)));
     let config = config(1, listener(), &[], NetLimits::default());
     (Node::start(NetConfig { shared: Arc::clone(&shared), clock, ..config }), shared)
@@ -81,39 +82,19 @@ fn a_flood_of_reads_is_answered_in_many_turns_and_in_order() {
     assert!(node.from_net.is_empty(), "consensus was asked");
 }
 
-static CLOCK: AtomicU64 = AtomicU64::new(0);
-
 #[test]
-fn the_clock_is_sampled_once_for_each_batch_of_reads() {
+fn one_sample_of_the_clock_confirms_all_received_reads_and_no_later_read() {
+    static CLOCK: AtomicU64 = AtomicU64::new(0);
     let (node, _) = with_lease(|| Moment(CLOCK.fetch_add(60, Ordering::Relaxed)));
-    // A batch has 64 reads at most. It holds either simple gets from the input, or reads that have slots.
-    for (read, in_time, late) in
-        [("GET k\n", 1, "STAT k\n"), ("GET k\n", 64, "GET k\n"), ("GET \"k\"\n", 64, "GET k\n")]
-    {
+    for read in ["GET k\n", "GET \"k\"\n"] {
         let mut client = node.connect();
-        // Small replies let the connection dispatch many reads together.
-        for _ in 0..20 {
-            CLOCK.store(0, Ordering::Relaxed);
-            assert_eq!(client.ask("GET \"k\""), "old");
-        }
+        assert_eq!(client.ask("PING"), "PONG");
         CLOCK.store(60, Ordering::Relaxed);
-        client.write(read.repeat(in_time) + late);
-        (0..in_time).for_each(|_| assert_eq!(client.line(), "old"));
+        client.write(read.repeat(200));
+        (0..200).for_each(|_| assert_eq!(client.line(), "old"));
+        client.write(read);
         assert!(matches!(node.request(), (_, Request::Get { .. })), "the last read came after the end of the lease");
     }
-}
-
-/// A range may hold the lock as long as a whole batch of single keys.
-#[test]
-fn a_listing_ends_its_batch() {
-    static SAMPLES: AtomicU64 = AtomicU64::new(0);
-    let (node, _) = with_lease(|| Moment(SAMPLES.fetch_add(1, Ordering::Relaxed)));
-    let mut client = node.connect();
-    (0..20).for_each(|_| assert_eq!(client.ask("GET \"k\""), "old"));
-    let before = SAMPLES.load(Ordering::Relaxed);
-    client.write("LIST LIMIT 5\n".repeat(8));
-    (0..8).for_each(|_| assert_eq!([client.line(), client.line()], ["k", "END"]));
-    assert_eq!(SAMPLES.load(Ordering::Relaxed) - before, 8);
 }
 
 #[test]

@@ -8,6 +8,7 @@ mod leases;
 mod links;
 mod memory;
 mod pipeline;
+mod rounds;
 mod simple_requests;
 mod stages;
 mod starting;

@@ -32,7 +32,13 @@ fn answer(node: &Node, expected: &Request, reply: impl FnOnce() -> Reply) {
     node.send(ToNet::Reply { origin, ready: Moment::ZERO, reply: reply() });
 }
 
+/// Sends the reads of the next read round to consensus, where the test sees their keys.
+fn decline_round(node: &Node) {
+    answer(node, &Request::for_revision(), || Reply::refused(ErrorCode::NotLeader, "no reads here", None));
+}
+
 fn assert_that_the_get_runs(node: &Node, client: &mut Client) {
+    decline_round(node);
     answer(node, &Request::Get { key: "k".into(), revision: None }, || value(&"v".into()));
     assert_eq!(client.exactly(7), b"$1\r\nv\r\n");
 }
@@ -82,6 +88,7 @@ fn a_new_prefix_closes_only_the_connections_of_redis_with_open_requests() {
     idle.write(GET);
     assert_that_the_get_runs(&node, &mut idle);
     waiting.write(GET);
+    decline_round(&node);
     let (origin, _) = node.request();
     assert_eq!(origin.redis_mark, RedisMark::EMPTY_PREFIX);
 
@@ -92,6 +99,7 @@ fn a_new_prefix_closes_only_the_connections_of_redis_with_open_requests() {
     assert_eq!(waiting.rest_text(), "");
 
     idle.write(GET);
+    decline_round(&node);
     let (origin, request) = node.request();
     assert_eq!(request, Request::Get { key: "r/k".into(), revision: None });
     assert_eq!(origin.redis_mark, RedisMark::from_prefix(b"r/"));

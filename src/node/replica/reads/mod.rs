@@ -93,7 +93,11 @@ impl PendingReads {
     /// Asks for the confirmation of the admitted reads, and reports them to the `pacer`.
     #[inline]
     pub fn confirm_admitted(&mut self, turn: &mut TurnContext, pacer: &mut RoundPacer, effects: &mut Effects) {
-        pacer.on_round(turn.now, self.leader_reads.len() + self.follower_reads.len(), !self.queue.is_empty());
+        // The request of a loop's read round stands for several reads.
+        let count =
+            |(recipient, _): &(Recipient, Request)| recipient.origin().map_or(1, |origin| origin.requests.into());
+        let reads = self.leader_reads.iter().chain(&self.follower_reads).map(count).sum();
+        pacer.on_round(turn.now, reads, !self.queue.is_empty());
         if !self.leader_reads.is_empty() {
             let reads = std::mem::take(&mut self.leader_reads);
             if let Some(problem) = why_term_uncommitted(turn) {

@@ -15,6 +15,7 @@ use raftkv_base::Moment;
 use raftkv_base::guard::{Guard, mutant};
 use raftkv_base::{EntryId, LogIndex, Revision, Role};
 use raftkv_interthread::SharedState;
+use raftkv_interthread::status::NodeCondition;
 use raftkv_interthread::users::UsersState;
 use raftkv_interthread::watch_index::{WatchMode, WatchStatus};
 use raftkv_kv::apply::AppliedEntry;
@@ -254,6 +255,7 @@ impl StateMachine {
         if leader.is_some() {
             self.shared.status.note_leader(term);
         }
+        self.shared.status.conditions.publish(NodeCondition::Leading, leader == Some(cluster.id()));
         self.shared.served.publish_level(cluster.level());
         self.publish_integrity(cluster);
         self.shared.status.publish_leaderless(cluster.leaderless_since().filter(|_| leader.is_none()));

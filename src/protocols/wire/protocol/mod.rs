@@ -82,8 +82,7 @@ pub trait Protocol {
     /// Notes that the connection has queued the simple request with this `id`. [`Protocol::reply`] encodes its reply later.
     fn open_simple(&mut self, id: u64);
 
-    /// Answers the simple read with this `id`, while no other reply is open. If the leader lease has ended during the
-    /// read, the connection withdraws the output, and parses the same request again.
+    /// Answers the simple read with this `id`, while no other reply is open.
     fn reply_to_simple(&mut self, id: u64, read: &SimpleRead<'_>, out: &mut BytesMut);
 
     /// Writes the reply, or the next part of it, to the oldest open request.

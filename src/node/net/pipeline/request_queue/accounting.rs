@@ -102,6 +102,13 @@ impl RequestQueue {
         self.replies_fit(replies_bytes, admission.memory_pressure())
     }
 
+    /// Whether the loop may execute this released read now. A reply such as a list is a copy, and no estimate bounds its size. So a
+    /// read waits until the earlier replies are encoded, unless they are small.
+    #[inline]
+    pub(crate) fn has_space_for_local_read(&self, sequence: u64) -> bool {
+        sequence == self.first_sequence || self.held_reply_bytes < lowered!(SMALL_CLIENT_BYTES)
+    }
+
     /// The bytes to reserve for the reply to an interleaved read, if the buffers have that space. For each of its keys, the read may
     /// return the value of the present state, or one of the connection's writes in flight.
     pub(super) fn reserve_interleaved_reply(

@@ -48,15 +48,19 @@ impl RequestQueue {
         admission.take();
         // This is the oldest slot, so no earlier read is open, and the loop may answer the request itself. Later reads
         // may already have seen an older state than this part. That is allowed, because a listing is not atomic.
-        pending.push(PendingRequest {
-            sequence: self.first_sequence,
-            request,
-            if_not_leading,
-            requests: 1,
-            admitted: 1,
-            may_read_locally: true,
-            is_interleaved: false,
-        });
+        pending.insert(
+            0,
+            PendingRequest {
+                sequence: self.first_sequence,
+                request,
+                if_not_leading,
+                requests: 1,
+                admitted: 1,
+                may_read_locally: true,
+                input_end: self.slots[0].input_end,
+                is_interleaved: false,
+            },
+        );
     }
 
     /// Releases the waiting requests in their order, and stops at the first request that must wait.
@@ -124,6 +128,7 @@ impl RequestQueue {
             requests: slot.group_writes.max(1),
             admitted: slot.admitted,
             may_read_locally,
+            input_end: slot.input_end,
             is_interleaved: false,
         })
     }

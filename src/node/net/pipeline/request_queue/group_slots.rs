@@ -114,6 +114,7 @@ impl RequestQueue {
             state,
             length: ReplyLength::Whole,
             has_parts_in_flight: false,
+            input_end: u64::MAX,
             group_writes: 1,
             admitted: 1,
         });

@@ -73,6 +73,8 @@ pub struct PendingRequest {
     /// one `pending` list. Once the caller has sent one read of the list to consensus, the caller must not answer the
     /// later reads itself.
     pub may_read_locally: bool,
+    /// The request was complete when the connection had received this many bytes.
+    pub input_end: u64,
     /// See [`raftkv_interthread::events::Origin::is_interleaved`].
     pub is_interleaved: bool,
 }
@@ -129,6 +131,8 @@ struct Slot {
     group_writes: u32,
     /// The number of requests that `Admission` counts for this slot.
     admitted: u16,
+    /// See [`PendingRequest::input_end`]. A write group and a finished reply need no position, and have `u64::MAX`.
+    input_end: u64,
 }
 
 /// The open requests of one ordered connection, and the output buffer for their replies.
@@ -222,11 +226,6 @@ impl RequestQueue {
     /// The memory of the dispatched writes.
     pub(crate) fn writing_bytes(&self) -> usize {
         self.bytes.writing_bytes
-    }
-
-    /// The dispatched reads without a complete reply.
-    pub(crate) fn reads_in_flight(&self) -> usize {
-        self.in_flight.reads()
     }
 
     /// The size of the last reply to a read.
@@ -351,9 +350,10 @@ impl RequestQueue {
         self.push(RequestState::Encoded(reply), ReplyLength::Whole, 0);
     }
 
-    fn push(&mut self, state: RequestState, length: ReplyLength, admitted: u16) {
-        self.slots.push_back(Slot { state, length, has_parts_in_flight: false, group_writes: 0, admitted });
+    fn push(&mut self, state: RequestState, length: ReplyLength, admitted: u16) -> &mut Slot {
         self.requests += 1;
+        let slot = Slot { state, length, has_parts_in_flight: false, group_writes: 0, admitted, input_end: u64::MAX };
+        self.slots.push_back_mut(slot)
     }
 
     /// Gives a request its own slot. If the node has too many requests in progress, the slot gets the reply `busy`
@@ -363,6 +363,7 @@ impl RequestQueue {
         request: Request,
         if_not_leading: IfNotLeading,
         length: ReplyLength,
+        input_end: u64,
         admission: &mut Admission,
     ) {
         // A login that gets `busy` has failed too, so no later request may run outside the user's home.
@@ -374,7 +375,9 @@ impl RequestQueue {
         if is_exempt || admission.try_take(&request) {
             Step::Decoded.pass(format_args!("{} bytes", request.describe().memory_bytes()));
             self.held_bytes += request.describe().memory_bytes();
-            return self.push(RequestState::Waiting { request, if_not_leading }, length, u16::from(!is_exempt));
+            let slot = self.push(RequestState::Waiting { request, if_not_leading }, length, u16::from(!is_exempt));
+            slot.input_end = input_end;
+            return;
         }
         let requests = admission.requests_max();
         let message = format!("this node has {requests} unanswered requests, which is the limit; try again");

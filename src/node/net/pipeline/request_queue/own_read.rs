@@ -10,7 +10,7 @@ impl RequestQueue {
     /// The queue must be idle. The connection decodes no request until [`RequestQueue::take_own_reply`] has the reply.
     pub(crate) fn ask_own(&mut self, read: Request, admission: &mut Admission, pending: &mut Vec<PendingRequest>) {
         assert!(self.is_idle(), "the caller waits for all earlier replies");
-        self.push_request(read, IfNotLeading::Read, ReplyLength::Whole, admission);
+        self.push_request(read, IfNotLeading::Read, ReplyLength::Whole, u64::MAX, admission);
         self.requests_max = 0;
         self.dispatch_own(admission, pending);
     }
